@@ -91,7 +91,7 @@ def command(file: Path, name: str, keys: Path | None, **params: Any) -> int:
             printing.echo(f"note: {note}", err=True)
         for warning in layout.warnings:
             printing.echo(f"warning: {warning}", err=True)
-        doubts = export_doubts.find(history, layout, options, keyed=keyed)
+        doubts = export_doubts.find(path, history, layout, options, keyed=keyed)
         for why in doubts.reasons:
             printing.echo(f"warning: the export may get the verdict unknown: {why}", err=True)
         events = to_exported_events(history, keyed=keyed)

@@ -17,10 +17,17 @@ _INDETERMINATE: Final = re.compile(
     r"timeout|timedout|deadline|connect|econn|brokenpipe|socket|network|unreachable|maybe"
     r"|indeterminate|ambiguous|(leader|master|primary|server|route|host)notfound"
 )
+# Further signs of a lost reply, which a definite reply in the same error overrules.
+_INTERRUPTED: Final = re.compile(
+    r"eof(error|exception)?$|^eof|unexpectedeof|endof(file|stream)|epipe|reset|closed|hangup|cancel"
+    r"|interrupt|unavailable|noresponse|noreply|goneaway|unknown(outcome|result|commit|transaction|$)"
+    r"|(outcome|result|status)unknown|io(error|exception)|oserror|transport|gateway|ehost|enet"
+    r"|leader(ship)?(changed|lost)|^(http|status)?50[0234]"
+)
 _ABSENT: Final = re.compile(
     r"^(redis|redigo|valkey)?(err)?nil(returned|reply|message)?$|no(such)?(key|node|rows?|documents?"
-    r"|entry|item|value|record|object|element)|notfound|(not|nt|non)exist|missing|absent|cachemiss"
-    r"|keyerror|unknownkey|enoent|notpresent|^(http|status)?404"
+    r"|entry|item|value|record|object|element|results?)|notfound|(not|nt|non)exist|missing|absent|cachemiss"
+    r"|keyerror|unknownkey|enoent|notpresent|^(http|status)?404|emptyresult"
 )
 _REJECTED: Final = re.compile(
     r"version|revision|conflict|mismatch|condition|reject|denied|abort|rollback|rolledback|stale"
@@ -38,10 +45,23 @@ _MAX_ERROR_BYTES: Final = 1 << 12
 @lru_cache(maxsize=1024)
 def possible_meaning(error: str) -> Literal["absent", "rejected"] | None:
     """Return the definite reply that an error may be; None for a timeout or any other error."""
-    text = re.sub(r"[^a-z0-9]", "", _KEY_NAME.sub("key", error.lower()))
+    text = _without_separators(error)
     if _INDETERMINATE.search(text):
         return None
     return "absent" if _ABSENT.search(text) else "rejected" if _REJECTED.search(text) else None
+
+
+@lru_cache(maxsize=1024)
+def is_indeterminate(error: str) -> bool:
+    """Return whether an error, such as a timeout, suggests that the client got no reply."""
+    text = _without_separators(error)
+    if _INDETERMINATE.search(text):
+        return True
+    return _INTERRUPTED.search(text) is not None and possible_meaning(error) is None
+
+
+def _without_separators(error: str) -> str:
+    return re.sub(r"[^a-z0-9]", "", _KEY_NAME.sub("key", error.lower()))
 
 
 def mentions_absent_key(data: bytes | mmap.mmap) -> bool:

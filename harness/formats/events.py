@@ -693,6 +693,8 @@ def _combine_steps(rows: Sequence[Row], durations: FloatDurations, *, commits: b
     last = [step.outcome for step in steps if step.f == "commit" or not commits]
     unknown = "info" in outcomes or "info" in last or not last
     outcome: OpType = "fail" if "fail" in outcomes else "info" if unknown else "ok"
+    if outcome == "fail" and any(_may_have_committed(row, commits=commits) for row in rows):
+        outcome = "info"
     return steps[0]._replace(
         f="txn",
         asked=invoked,
@@ -701,6 +703,12 @@ def _combine_steps(rows: Sequence[Row], durations: FloatDurations, *, commits: b
         start=min(step.start for step in steps),
         end=max(step.end for step in steps),
     )
+
+
+def _may_have_committed(row: Row, *, commits: bool) -> bool:
+    """Return whether a commit timed out, so that a rollback or another row proves nothing."""
+    is_commit = row.f == "commit" if commits else row.doubtful_failure is not None
+    return is_commit and row.outcome == "info" and row.timeout is not None
 
 
 def _relative_to_first(found: Sequence[Interval]) -> list[Interval]:

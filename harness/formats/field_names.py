@@ -93,6 +93,9 @@ METADATA: Final = frozenset({
     "rebalancelog", "pollms", "unseen", "seektobeginning",  # see the module `kafka`
 })  # fmt: skip
 FREE_TEXT: Final = frozenset({"comment", "note", "remark", "description"})
+# Words in the name of a field that may say why an operation failed.
+EXPLANATIONS: Final = FREE_TEXT | {"message", "msg", "reason", "cause", "detail", "details", "exc",
+                                   "exception", "errmsg", "errno", "code"}  # fmt: skip
 # Words in a field's name that hint at its meaning, but are too ambiguous to decide it. The user is
 # asked to choose.
 _SUGGESTIVE_WORDS: Final = {

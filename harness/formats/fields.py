@@ -40,6 +40,7 @@ class FieldMap:
         roles: For each role that is present, the names of its fields.
         operations: The user's operation names, by the word in the file.
         outcomes: The user's outcomes and event types, by the word in the file.
+        options: The constructor's options.
         given: The roles that the user assigned.
         ignored_by_user: The fields that have the role `ignore`.
         signatures: The arguments and results of the operations, from the constructor's `models`.
@@ -57,7 +58,7 @@ class FieldMap:
         models: Sequence[Signatures] = (),
         independent: bool = False,
     ) -> None:
-        self.source = source
+        self.source, self.options = source, options
         self._independent = independent
         self.depends_on_all_records = False
         self.operations = {
@@ -183,6 +184,17 @@ class FieldMap:
             and getattr(field_names.recognize_role(name), "role", None) not in ("duration", "final")
             and not (name == JEPSEN_EXCEPTION and self._completions_have_outcomes())
         ]
+
+    @cached_property
+    def explanations(self) -> list[str]:
+        """The fields that may say why an operation failed, whether or not they are ignored."""
+        ignored = [
+            name
+            for name in self.unrecognized
+            if field_names.suggested_role(name) == "error"
+            or not field_names.EXPLANATIONS.isdisjoint(field_names.split_name(name))
+        ]
+        return [*self.roles.get("error", ()), *self.roles.get("result", ()), *ignored]
 
     def _completions_have_outcomes(self) -> bool:
         """Return whether completions have the type ok, fail or info.

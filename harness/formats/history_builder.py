@@ -276,8 +276,8 @@ class HistoryBuilder:
     ) -> None:
         """Replace a `drain` with one `dequeue` per element, and one that finds the queue empty.
 
-        If other operations overlap the drain, each dequeue gets its own process, because the order
-        of the dequeues is unknown.
+        If other operations overlap the drain, or it may have returned a set, each dequeue gets its
+        own process, because the order of the dequeues is unknown.
         """
         drain = self._ops[at]
         assert drain is not None
@@ -293,7 +293,7 @@ class HistoryBuilder:
                 "elements that it "
                 "removed; otherwise the remaining contents of the queue are unknown"
             )
-        alone = at == len(self._ops) - 1
+        alone = at == len(self._ops) - 1 and not self.options.assumes(Assumption.SETS_ARE_UNORDERED)
         began = self._fractional_times.get(at, drain.time)
         for i, element in enumerate([*elements, None]):
             process = drain.process if alone else f"{drain.process}/{i}"

@@ -29,6 +29,9 @@ class Assumption(enum.StrEnum):
     NIL_IS_DOUBTFUL = "nil-is-doubtful"  # as in EDN, whatever the format
     NIL_AFTER_WRITES = "nil-after-writes"  # check a read of nil only after an acknowledged write
     NIL_IS_EMPTY = "nil-is-empty"  # an absent counter is 0, and an absent collection is empty
+    TIMEOUTS_ARE_UNKNOWN = "timeouts-are-unknown"  # even beside a failed status
+    KEYS_EXPIRE = "keys-expire"  # see the module `expiry`
+    SETS_ARE_UNORDERED = "sets-are-unordered"  # see the module `unordered_sets`
 
 
 USER_CHOICES: Final = (

@@ -8,7 +8,7 @@ from typing import Any, Final, NamedTuple, cast
 
 from harness.errors import HistoryError
 from harness.formats import field_names, log_records, scalars
-from harness.formats.error_replies import possible_meaning
+from harness.formats.error_replies import is_indeterminate, possible_meaning
 from harness.formats.field_names import normalize_word
 from harness.formats.fields import FieldMap, describe_unchecked_version, error_word
 from harness.formats.history_builder import (
@@ -16,11 +16,12 @@ from harness.formats.history_builder import (
     parse_process,
     with_lock_owner,
 )
-from harness.formats.layout import AlternativeMapping, FieldOptions, Record
+from harness.formats.layout import AlternativeMapping, Assumption, FieldOptions, Record, assuming
 from harness.formats.scalars import Time
 from harness.history.operations import OpType
 from harness.history.values.strict_bool import Truth
 from harness.models.signatures import Signature, signature_of
+from harness.wording.sentences import format_value
 
 _SQL_OPERATIONS: Final = {"select": "read", "update": "write"}
 _NO_ERROR_WORDS: Final = ("ok", "false", "0", "none", "null", "nil", "<nil>", "no", "-", "n/a")
@@ -71,15 +72,17 @@ class Row:
         line: The line number, or `file:line` when several files are merged.
         process: The process that ran the operation; None if the file has no process field.
         count: The number of rows that this row stands for; see `record_shapes`.
+        may_see_expiry: Whether a success counts as indeterminate; see `expiry`.
     """
 
-    __slots__ = ("count", "fields", "line", "process", "record")
+    __slots__ = ("count", "fields", "line", "may_see_expiry", "process", "record")
 
     def __init__(self, fields: FieldMap, line: int | str, record: Record) -> None:
         self.fields = fields
         self.line = line
         self.record = record
         self.count = 1
+        self.may_see_expiry = False
         self.process = self._parse_process() if "process" in fields.roles else None
 
     def value(self, role: str) -> Any:
@@ -192,13 +195,63 @@ class Row:
 
     @property
     def event_type(self) -> OpType:
+        kind = self._recorded_event_type()
+        return "info" if self._is_assumed_unknown(kind) else kind
+
+    def _is_assumed_unknown(self, outcome: OpType | None) -> bool:
+        """Return whether the reading under check makes a recorded outcome indeterminate."""
+        if outcome != "fail":
+            return self.may_see_expiry and outcome != "invoke"
+        is_assumed = self.fields.options.assumes(Assumption.TIMEOUTS_ARE_UNKNOWN)
+        return is_assumed and self.doubtful_failure is not None
+
+    @property
+    def timeout(self) -> str | None:
+        """The row's error, if it is a timeout, a broken connection or the like."""
+        for name in self.fields.explanations:
+            text = str(self.record.get(name) or "").strip()
+            if text.lower() in ("true", "yes", "1"):
+                text = name  # such as `timed_out`
+            if text and is_indeterminate(text):
+                return text
+        return None
+
+    @property
+    def doubtful_failure(self) -> str | None:
+        """The word that reports a failure, if a timeout beside it suggests an unknown outcome.
+
+        Many programs log every exception as a failure. Jepsen's type `fail` is definite, and so is
+        what the user has mapped.
+        """
+        fields = self.fields
+        for role in ("type", "status", "result"):
+            for name in fields.roles.get(role, ()):
+                word = normalize_word(self.record.get(name))
+                if (
+                    word == "false"
+                    or fields.outcomes.get(word, field_names.OUTCOMES.get(word)) == "fail"
+                ):
+                    is_jepsens = word == "fail" and "type" in (role, name)
+                    is_definite = is_jepsens or word in fields.outcomes
+                    return word if not is_definite and self._failed_with_timeout() else None
+        return None
+
+    def _failed_with_timeout(self) -> bool:
+        if self.timeout is None or self.signature.kind == "read" or self._error_outcome:
+            return False
+        outcome = (
+            self._recorded_event_type() if self.fields.has_events else self._recorded_outcome()
+        )
+        return outcome == "fail"
+
+    def _recorded_event_type(self) -> OpType:
         kind = self.fields.event_type(self.record)
         if kind in ("ok", "fail", "info") and (mapped := self._error_outcome):
             return mapped
         if kind in ("invoke", "fail", "info"):
             return cast(OpType, kind)
         if kind in field_names.COMPLETIONS:
-            return self.outcome or "ok"
+            return self._recorded_outcome() or "ok"
         if kind != "ok":
             other = (
                 f", not {kind!r}; pass --outcome {kind}=TYPE to map it to one of these types"
@@ -221,6 +274,10 @@ class Row:
         An error without a stated outcome makes the operation indeterminate (info), unless
         --outcome maps the error.
         """
+        outcome = self._recorded_outcome()
+        return "info" if self._is_assumed_unknown(outcome) else outcome
+
+    def _recorded_outcome(self) -> OpType | None:
         if mapped := self._error_outcome:
             return mapped
         stated = self._stated_outcome()
@@ -668,6 +725,31 @@ def doubtful_errors(rows: Sequence[Row]) -> list[AlternativeMapping]:
     ]
     options = FieldOptions(outcomes=tuple(found.items()))
     return [AlternativeMapping(options, "; also, ".join(choices))]
+
+
+def doubtful_failures(files: Sequence[Sequence[Row]]) -> list[AlternativeMapping]:
+    """Return the reading in which an operation that failed with a timeout may have taken effect.
+
+    That reading only removes constraints, so a valid verdict needs no second check.
+    """
+    rows = (row for rows in files if rows[0].fields.explanations for row in rows)
+    found: dict[str, Row] = {}
+    for row in rows:
+        if word := row.doubtful_failure:
+            found.setdefault(word, row)
+    if not found:
+        return []
+    word, row = next(iter(found.items()))
+    fail, info = (
+        " ".join(f"--outcome {quote(f'{each}={outcome}')}" for each in found)
+        for outcome in ("fail", "info")
+    )
+    why = (
+        f"the operation is marked {word!r}, but after {format_value(row.timeout)} it may have "
+        f"taken effect; pass {fail} if such operations never take effect, or {info} if they may"
+    )
+    options = assuming(Assumption.TIMEOUTS_ARE_UNKNOWN)
+    return [AlternativeMapping(options, str(row.history_error(why)), affects_valid=False)]
 
 
 def unchecked_versions(rows: Sequence[Row]) -> list[str]:

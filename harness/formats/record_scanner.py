@@ -26,6 +26,7 @@ from harness.formats.lazy_history import LazyEventHistory
 from harness.formats.record_fields import (
     Row,
     doubtful_errors,
+    doubtful_failures,
     report_unclear_outcomes,
     unchecked_versions,
 )
@@ -91,6 +92,8 @@ def scan_records(
 def _translate(
     path: Path, how: ReaderOptions, rename: Rename, suffix: str, *, is_own: bool
 ) -> tuple[_core.Translation, Layout]:
+    if how.options.assumes(Assumption.KEYS_EXPIRE):
+        raise _core.Unusual("an operation's outcome depends on the other rows")
     file = ShapedFile(path, how, suffix)
     fields = file.fields
     fields.require_roles()
@@ -112,6 +115,7 @@ def _translate(
     _report_warnings(translation, builder, templates.derived)
     builder.nil_reads = translation.nil_reads
     alternatives = report_unclear_outcomes(builder, rows) + doubtful_errors(rows)
+    alternatives += doubtful_failures([rows])
     layout = builder.build().layout
     of_operations = (each.alternatives for each in templates.derived if each.alternatives)
     layout.alternatives += [*next(of_operations, ()), *alternatives]

@@ -15,7 +15,7 @@ import msgspec
 from msgspec.structs import replace
 
 from harness.errors import HistoryError
-from harness.formats import ignored_fields
+from harness.formats import expiry, ignored_fields
 from harness.formats.completions import WRITE_OPERATIONS, match_completion
 from harness.formats.error_replies import possible_meaning
 from harness.formats.field_names import READS, normalize_word
@@ -39,6 +39,7 @@ from harness.formats.record_fields import (
     BLANK,
     Row,
     doubtful_errors,
+    doubtful_failures,
     report_unclear_outcomes,
     unchecked_versions,
 )
@@ -241,7 +242,7 @@ def add_fields_to_layout(fields: FieldMap, layout: Layout) -> None:
     """Record in `layout` how the file's fields were interpreted, and other plausible readings."""
     source = fields.source
     alternatives, warnings = ignored_fields.find_alternative_mappings(fields)
-    alternatives += fields.doubtful_conditions
+    alternatives = [*expiry.doubts(fields), *alternatives, *fields.doubtful_conditions]
     layout.keyed, layout.timed = fields.keyed, fields.timed
     layout.implies_nil_reads = source.is_table or not fields.has_events
     layout.notes[:0] = [f"{source.path}: {note}" for note in (fields.summary(), *source.notes)]
@@ -287,7 +288,8 @@ def _build_history(maps: Sequence[FieldMap], how: ReaderOptions) -> ParsedHistor
     from harness.formats.events import add_events, add_operations
 
     first, merged = maps[0], len(maps) > 1
-    if not merged and first.is_jepsen and first.timed:
+    keys_expire = how.options.assumes(Assumption.KEYS_EXPIRE)
+    if not merged and first.is_jepsen and first.timed and not keys_expire:
         ordinary = read_fast_path(first.source, how)
         if ordinary is not None:
             return ordinary
@@ -297,12 +299,15 @@ def _build_history(maps: Sequence[FieldMap], how: ReaderOptions) -> ParsedHistor
         _check_same_shape(maps)
         _check_same_units(files)
         _separate_processes(files)
+    if keys_expire:
+        expiry.mark_rows(files)
     if files and first.has_events:
         add_events(builder, files)
     elif files:
         add_operations(builder, files)
     alternatives = [each for rows in files for each in report_unclear_outcomes(builder, rows)]
     alternatives += [each for rows in files for each in doubtful_errors(rows)]
+    alternatives += doubtful_failures(files)
     parsed = builder.build()
     parsed.layout.alternatives += alternatives
     parsed.layout.unchecked += [each for rows in files for each in unchecked_versions(rows)]

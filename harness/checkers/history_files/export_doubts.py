@@ -5,10 +5,11 @@ An export holds one reading. Its marks keep `harness check` from trusting that r
 
 from __future__ import annotations
 
+from pathlib import Path
 from typing import NamedTuple
 
-from harness.checkers.history_files import tied_times
-from harness.formats import export_marks
+from harness.checkers.history_files import tied_times, unordered_sets
+from harness.formats import detect_format, export_marks
 from harness.formats.layout import Assumption, FieldOptions, Layout
 from harness.history.operations import History
 
@@ -20,11 +21,16 @@ class ExportDoubts(NamedTuple):
     reasons: list[str]
 
 
-def find(history: History, layout: Layout, options: FieldOptions, *, keyed: bool) -> ExportDoubts:
+def find(
+    path: Path, history: History, layout: Layout, options: FieldOptions, *, keyed: bool
+) -> ExportDoubts:
     # The export has both values of a write, so its reader finds that doubt again.
     lost = [
         each for each in layout.alternatives if not each.options.assumes(Assumption.INVOKED_VALUE)
     ]
+    files, names = [(path, detect_format(path, None))], {op.f for op in history}
+    if unordered_sets.has_doubt(files, history.pairs, names, keyed=keyed):
+        lost.append(unordered_sets.READING)  # the export has lists
     of_valid = [each.reason for each in lost if each.affects_valid]
     of_valid += [f"{part} cannot be checked" for part in layout.unchecked]
     of_invalid = [each.reason for each in lost if each.affects_invalid]

@@ -1,9 +1,9 @@
 """Finds out whether a mistake in recording or in the options explains a violation in a file.
 
-The history is checked again with numeric strings as numbers, and with other initial values. These
-readings are inferred from the counterexample, so no reader can record them. If one of them removes
-every violation, the verdict is unknown. Runs are exempt, because their keys start empty and their
-workloads validate the type of every reply.
+The history is checked again with other types of values (`"4"` as 4, `b'v1'` as `v1`, `""` as nil),
+and with other initial values. These readings are inferred from the counterexample, so no reader can
+record them. If one of them removes every violation, the verdict is unknown. Runs are exempt,
+because their keys start empty and their workloads validate the type of every reply.
 """
 
 from __future__ import annotations
@@ -18,7 +18,13 @@ import msgspec
 from msgspec.structs import replace
 
 from harness.checkers.budget import BudgetExceeded, Meter, enforce_limits
-from harness.checkers.history_files.assumed_values import as_numbers, is_numeric_string
+from harness.checkers.history_files import assumed_values
+from harness.checkers.history_files.assumed_values import (
+    as_numbers,
+    as_text,
+    is_numeric_string,
+    is_printed_bytes,
+)
 from harness.checkers.history_files.initial_values import apparent_initial_values
 from harness.checkers.history_files.loading import HistoryUnderCheck
 from harness.checkers.history_files.named_models import MODEL_ERRORS
@@ -105,7 +111,9 @@ def _relevant_pairs(
         return None
     shown = subject.pairs_at(witness.operations)
     values = [subject.how.initial, *(pair.value for pair in (*shown, *pairs[:TYPE_SAMPLE]))]
-    if _numeric_string_among_numbers(values) is None and _follows_a_write(subject, shown):
+    is_misspelled = any(each == "" or is_printed_bytes(each) for each in _scalars(values))
+    has_other_types = is_misspelled or _numeric_string_among_numbers(values) is not None
+    if not has_other_types and _follows_a_write(subject, shown):
         return None
     return pairs[:]
 
@@ -181,9 +189,54 @@ def _up_to_counterexample(
 
 def _causes(subject: HistoryUnderCheck, pairs: Sequence[Pair]) -> Iterator[_Cause]:
     """Yield the plausible causes. Types come first: `"4"` also looks like an initial value."""
+    example = next(filter(is_printed_bytes, _scalars([p.value for p in pairs])), None)
+    if example is not None and not subject.ours:
+        condition = f"values such as {format_value(example)} are read as text"
+        remedy = "decode bytes before recording them"
+        yield from _respelled(subject, _converted(pairs, as_text), condition, remedy, _plain_causes)
+    yield from _plain_causes(subject, pairs)
+
+
+def _plain_causes(subject: HistoryUnderCheck, pairs: Sequence[Pair]) -> Iterator[_Cause]:
+    """Yield the causes other than printed bytes."""
+    # An option can state that "" is the initial value, so that cause is better while it is open.
+    prefers_options = not _knows_initial_values(subject)
+    if prefers_options:
+        yield from _causes_with_options(subject, pairs)
+    observed = [p.value for p in pairs if p.invoke.f not in ("write", "put", "append", "add")]
+    if not subject.ours and subject.how.model != "text" and "" in _scalars(observed):
+        accumulates = not assumed_values.ACCUMULATING.isdisjoint(subject.names)
+        empty = (
+            assumed_values.empty_value(pairs, keyed=subject.is_known_keyed) if accumulates else None
+        )
+        absent = _converted(pairs, lambda value: assumed_values.as_absent(value, empty))
+        condition, remedy = "an empty string stands for an absent key", "record null for such a key"
+        yield from _respelled(subject, absent, condition, remedy, _causes_with_options)
+    if not prefers_options:
+        yield from _causes_with_options(subject, pairs)
+
+
+def _respelled(
+    subject: HistoryUnderCheck,
+    pairs: Sequence[Pair],
+    condition: str,
+    remedy: str,
+    further: Callable[[HistoryUnderCheck, Sequence[Pair]], Iterator[_Cause]],
+) -> Iterator[_Cause]:
+    """Yield a cause that only the recorder can remove, alone and with each `further` cause."""
+    is_open = not subject.how.options.assumes(Assumption.EXACT_TYPES)
+    remedy += ", or pass --assume exact-types if the types must match" if is_open else ""
+    yield _Cause(AlternativeMapping(FieldOptions(), f"{condition}: {remedy}"), pairs, is_open)
+    for each in further(subject, pairs):
+        reason = f"{condition} ({remedy}), and {each.reading.reason}"
+        yield _Cause(replace(each.reading, reason=reason), each.pairs, is_open and each.is_open)
+
+
+def _causes_with_options(subject: HistoryUnderCheck, pairs: Sequence[Pair]) -> Iterator[_Cause]:
+    """Yield the causes that the user can confirm with an option."""
     values = [subject.how.initial, *(p.value for p in pairs)]
     if (example := _numeric_string_among_numbers(values)) is not None:
-        numbers = [Pair(_with_numbers(p.invoke), p.done and _with_numbers(p.done)) for p in pairs]
+        numbers = _converted(pairs, as_numbers)
         is_open = not subject.ours and not subject.how.options.assumes(Assumption.EXACT_TYPES)
         condition = f"strings such as {format_value(example)} are read as numbers"
         remedy = ": pass --assume numeric-strings"
@@ -257,5 +310,8 @@ def _scalars(values: Any) -> Iterator[Any]:
             yield value
 
 
-def _with_numbers(op: Op) -> Op:
-    return replace(op, value=as_numbers(op.value))
+def _converted(pairs: Sequence[Pair], convert: Callable[[Any], Any]) -> list[Pair]:
+    def converted(op: Op) -> Op:
+        return replace(op, value=convert(op.value))
+
+    return [Pair(converted(p.invoke), p.done and converted(p.done)) for p in pairs]

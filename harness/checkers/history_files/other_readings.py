@@ -11,7 +11,7 @@ from itertools import combinations
 from typing import Final
 
 from harness.checkers.history_files.loading import HistoryUnderCheck
-from harness.checkers.model_names import UNORDERED_LEVELS
+from harness.checkers.model_names import CONVERGENT_MODELS, UNORDERED_LEVELS
 from harness.checkers.verdict import Verdict
 from harness.formats import export_marks
 from harness.formats.layout import NO_OPTIONS, AlternativeMapping, Assumption, assuming
@@ -36,12 +36,27 @@ def of(subject: HistoryUnderCheck, verdict: Verdict) -> list[AlternativeMapping]
         found.append(LATE_NIL_READS)
     if verdict.valid is True:
         found += _ties_in_line_order(subject)
+    else:
+        found += sets_without_order(subject)
     return [
         each
         for each in found
         if (each.affects_valid if verdict.valid is True else each.affects_invalid)
         and not (subject.how.observe_differed is not None and _is_about_differed(each))
     ]
+
+
+def sets_without_order(subject: HistoryUnderCheck) -> list[AlternativeMapping]:
+    """Return the reading in which sets give no order, if the model may have relied on one."""
+    from harness.checkers.history_files import unordered_sets
+
+    if subject.ours or subject.how.model in (*CONVERGENT_MODELS, "set", "unordered-queue"):
+        return []
+    files, keyed = subject.files, subject.is_known_keyed
+    has_doubt = unordered_sets.has_doubt(
+        files, lambda: subject.pairs, subject.known_names, keyed=keyed
+    )
+    return [unordered_sets.READING] if has_doubt else []
 
 
 def doubts_nil(subject: HistoryUnderCheck) -> bool:

@@ -73,7 +73,8 @@ def _read_foreign_history(subject: HistoryUnderCheck) -> tuple[History, list[str
     subject.require_written_values()
     history.keyed, history.timed = layout.keyed or bool(subject.how.independent), layout.timed
     warnings = [f"{line.location}: the last line is incomplete and was ignored" for line in cut]
-    doubts = [layout.unproven, *(each.reason for each in layout.alternatives)]
+    readings = [*layout.alternatives, *other_readings.sets_without_order(subject)]
+    doubts = [layout.unproven, *(each.reason for each in readings)]
     doubts += [f"{part} will not be checked" for part in layout.unchecked]
     if layout.nil_reads and other_readings.doubts_nil(subject):
         doubts.append("reads of nil were dropped, as in Knossos; `harness check` tries them too")
