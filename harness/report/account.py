@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Final
+from typing import Any, Final
 
 import msgspec
 
@@ -17,11 +17,12 @@ _LABELS: Final = {"lost_by_database": "lost by the database"}
 
 
 class Account(msgspec.Struct, kw_only=True):
-    """A total, and the counts by outcome that add up to it."""
+    """A total, the counts by outcome that add up to it, and the first excused writes."""
 
     heading: str
     total: int
     outcomes: dict[str, int]
+    excused: list[dict[str, Any]] = []
 
 
 def accounts(results: Results) -> list[Account]:
@@ -35,5 +36,8 @@ def accounts(results: Results) -> list[Account]:
                 for name, count in counts.items()
                 if name != total
             }
-            found.append(Account(heading=heading, total=counts[total], outcomes=outcomes))
+            excused = results.claims[check].evidence.get("excused", [])
+            found.append(
+                Account(heading=heading, total=counts[total], outcomes=outcomes, excused=excused)
+            )
     return found

@@ -39,6 +39,7 @@ Deciding which writes were lost:
     `empty_restarts`: decides whether a node that restarted empty has lost data.
     `change_evidence`: decides whether a lost write had changed data.
     `loss_effects`: finds the losses that matter, and their effect on each key.
+    `witnesses`: checks the evidence that excuses a missing write against the later reads.
     `evictions` (package): explains missing keys by the evictions that the servers counted.
 
 Applying the user's limits on data loss:

@@ -34,6 +34,7 @@ class Assignment:
             equally safe is lost. The accounts of writes and items treat them as undetermined, but
             the search for lost writes treats them as retained.
         untried: The writes whose cuts were not all tried, because the budget was exhausted.
+        retries: The abandoned writes that had no effect after an attempt without any reply.
     """
 
     def __init__(
@@ -51,6 +52,7 @@ class Assignment:
         self.undetermined: set[AppOperation] = set()
         self.unverified: set[AppOperation] = set()
         self.untried: set[AppOperation] = set()
+        self.retries: set[AppOperation] = set()
         self._lineage, self.operations = lineage, operations
         self._is_accounted_for = is_accounted_for
         moved = _writes_before_migrations(lineage, operations)
@@ -65,6 +67,7 @@ class Assignment:
                 if not is_measured:
                     self.undetermined.add(op)
         self._abandon_retries()
+        self._abandon_retries_of_unanswered_writes()
 
     def _abandon_retries(self) -> None:
         """Give a write without effect the fate of the lost, unacknowledged write before it."""
@@ -80,6 +83,30 @@ class Assignment:
                 ):
                     op.position = replace(op.position, before=attempt.position.before)
                     self.abandoned[op] = self.abandoned[attempt]
+
+    def _abandon_retries_of_unanswered_writes(self) -> None:
+        """Abandon a retry without effect that ran beyond a fork, as its first attempt may have.
+
+        The retry of `SADD orders 1` returns 0, but acknowledges that the member is there. A pop or
+        a move that returns nothing acknowledges no state.
+        """
+        unanswered = set[tuple[int, Any]]()
+        for op in self.operations:
+            attempt, position = (op.epoch, op.value.args), op.position
+            if not op.known:
+                unanswered.add(attempt)
+            if not (op.writes and op.is_acknowledged and unanswered) or op.may_change_data:
+                continue
+            if attempt not in unanswered or position is None or position.after is None:
+                continue
+            unanswered.remove(attempt)
+            # The reply depends on the history up to the last byte before its offset.
+            position = replace(position, before=position.after - 1)
+            branch, is_measured = self._lineage.place(replace(op, position=position))
+            is_take = any(word in op.value.name.upper() for word in ("POP", "MOVE"))
+            if is_measured and branch is not self._lineage.surviving and not is_take:
+                op.position, self.abandoned[op] = replace(position, before=None), branch
+                self.retries.add(op)
 
     def abandon(self, write: AppOperation, last_epoch: int) -> None:
         """Record that the model found a write to be lost at the end of `last_epoch`."""

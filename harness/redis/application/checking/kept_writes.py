@@ -6,6 +6,7 @@
 from __future__ import annotations
 
 import shlex
+from collections import Counter
 from collections.abc import Iterable
 from typing import Any, Final
 
@@ -42,11 +43,14 @@ from harness.redis.application.checking.loss_summary import (
     losses_by_term,
     successor_of,
 )
+from harness.redis.application.checking.operations import AppOperation
+from harness.redis.application.checking.write_account import WriteAccount
 from harness.violations import TYPES
 from harness.wording.sentences import format_count
 
 WRITE_LOST: Final = TYPES["application-write-lost"]
 MAX_GROUPS_IN_HEADLINE: Final = 2
+MAX_LISTED_EXCUSES: Final = 100  # of each fate
 
 
 class AcknowledgedWritesChecker:
@@ -79,6 +83,8 @@ class AcknowledgedWritesChecker:
             "undetermined_writes": totals["undetermined"],
             "writes": totals,
         }
+        if excused := self._excused_writes(account):
+            evidence["excused"] = excused
         if policy.waits is not None:
             evidence["waits"] = msgspec.to_builtins(policy.waits)
         if analysis.warnings:
@@ -120,6 +126,28 @@ class AcknowledgedWritesChecker:
                 "the application had received no acknowledgement"
             )
         return Verdict(valid=True, why=why + tolerated, evidence=evidence)
+
+    def _excused_writes(self, account: WriteAccount) -> list[dict[str, Any]]:
+        """List the first writes of each fate that excuses them, with their witnesses."""
+        counts, listed = Counter[str](), []
+        for write, fate, witness in account.excused():
+            counts[fate] += 1
+            if counts[fate] > MAX_LISTED_EXCUSES:
+                continue
+            named: dict[str, Any] = {"kind": witness.kind, "key": key_text(witness.key)}
+            if witness.by is not None:
+                named |= self._cite(witness.by)
+            if witness.expires_ms is not None:
+                after_ms = witness.expires_ms - write.value.called_ms
+                named["time_s"] = round(write.pair.invoke.time / 1e9 + after_ms / 1e3, 3)
+            if witness.period is not None:
+                named |= {"policy": witness.period.policy, "evictions": witness.period.keys}
+            listed.append({**self._cite(write), "outcome": fate, "witness": named})
+        return listed
+
+    def _cite(self, op: AppOperation) -> dict[str, Any]:
+        command, time_s = self._analyzer.describe(op.pair), round(op.pair.invoke.time / 1e9, 3)
+        return {"index": op.call, "time_s": time_s, "command": command}
 
     def lost_writes(self, recorded: Recorded, /) -> list[Pair] | None:
         """Return the lost writes, including tolerated losses; None if some may be undetected."""

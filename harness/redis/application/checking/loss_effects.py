@@ -13,6 +13,8 @@ check counts as showing it.
 
 Undetermined writes are followed in the same way. If such a write is superseded, or the model tracks
 it until a read, then it is either retained or harmless.
+
+Whatever ends an effect is recorded as the write's witness, which `witnesses` then checks.
 """
 
 from __future__ import annotations
@@ -36,8 +38,8 @@ from harness.redis.application.checking.execution import (
 from harness.redis.application.checking.invisible_writes import InvisibleWrites, may_be_invisible
 from harness.redis.application.checking.lineage import Lineage
 from harness.redis.application.checking.model import Keyspace, ServerModel
-from harness.redis.application.checking.operations import AppOperation
-from harness.redis.application.checking.write_account import Fate
+from harness.redis.application.checking.operations import AppOperation, as_unanswered
+from harness.redis.application.checking.witnesses import Witness
 from harness.redis.command_table import COMMANDS
 from harness.redis.resp import Command
 
@@ -112,6 +114,7 @@ class _Trail:
         is_compared: Whether `change` covers all lost writes so far.
         is_invisible: Whether reads may miss the effect of one of the writes.
         read_by: The latest read of the key, unless a write has followed it.
+        later: The surviving writes that have changed the key since the first write.
     """
 
     def __init__(self, keyspace: Keyspace, key: bytes, *, is_known: bool = True) -> None:
@@ -127,6 +130,7 @@ class _Trail:
         self.change: Change = "reverted"
         self.is_compared, self.is_invisible = True, False
         self.read_by: AppOperation | None = None
+        self.later: list[AppOperation] = []
 
     @property
     def loss(self) -> KeyLoss:
@@ -148,6 +152,7 @@ class _Trail:
 
     def note_surviving_write(self, write: AppOperation, lifetime: int) -> None:
         """Record a surviving write, after which the key expires at `lifetime`."""
+        self.later.append(write)
         self.expected_until, self.read_by = lifetime, None
         if self.actual_until <= write.value.called_ms:  # the write has created the key
             self.actual_until = lifetime
@@ -172,7 +177,9 @@ class EffectTracker:
 
     Attributes:
         remaining: The followed writes that were not superseded.
+        witnesses: For each followed write, what ended its effect on each key.
         unchanged: The followed writes that changed no data.
+        assumed: The keys on which the history executes an unanswered write.
         untracked: The followed writes for which the model cannot tell whether they changed data.
         disputed: The replies that only the supposedly lost writes explain.
         has_assumed_renewal: Whether a lost script was assumed to have recreated an expiring key.
@@ -187,6 +194,7 @@ class EffectTracker:
         unexplained: Container[AppOperation],
         reads: Mapping[AppOperation, Hashable] = {},
         *,
+        retries: Container[AppOperation] = (),
         assumes_renewal: bool = True,
     ) -> None:
         """Prepare to follow the writes in `lost` and `undetermined`.
@@ -196,25 +204,31 @@ class EffectTracker:
             lost: The branch of each lost write.
             unexplained: The surviving operations whose replies do not fit the surviving writes.
             reads: The branch of each operation without effect that ran on an abandoned branch.
+            retries: The lost writes that stand for an unanswered attempt, whatever they returned.
             assumes_renewal: Whether a lost script near a key's expiry time found the key expired,
                 if the model cannot check the script's reply.
         """
         self._reads, self._assumes_renewal = reads, assumes_renewal
+        self._retries = retries
         self.has_assumed_renewal = False
         self.remaining: dict[AppOperation, LostWrite] = {}
+        self.witnesses: dict[AppOperation, list[Witness]] = {}
         self.unchanged: set[AppOperation] = set()
+        self.assumed: set[bytes] = set()
         self.untracked: set[AppOperation] = set()
         self.disputed: list[AppOperation] = []
         self._model, self._keyspace = model, model.keyspace(unknown)
         self._lost, self._undetermined, self._unexplained = lost, undetermined, unexplained
         self._trails: dict[bytes, _Trail] = {}
-        self._expired: set[AppOperation] = set()
+        self._executed = 0  # the number of operations that the keyspace reflects
+        self._last_writes: dict[bytes, AppOperation] = {}  # only of surviving writes
         self._verified: set[AppOperation] = set()  # a final reply is consistent with these writes
 
     def run(self, operations: Sequence[AppOperation], actual: Keyspace, lineage: Lineage) -> None:
         """Execute operations in order. `actual` has the final contents without the lost writes."""
         invisible = InvisibleWrites(op for op in operations if op not in self._reads)
-        for op in operations:
+        for at, op in enumerate(operations):
+            self._executed = at
             if op in self._reads:
                 self._on_abandoned_read(op)
                 continue
@@ -222,12 +236,16 @@ class EffectTracker:
                 self._end(list(self._trails), op, proves=False)
             if op.whole:
                 self._before_flush(op, lineage)
-            if op.whole and op not in self._lost:
+            if op.whole and op not in self._lost and op not in self._undetermined:
                 execute_or_forget(self._keyspace, op)
             elif op.whole or (op.keys and op.value.name != "WATCH"):
                 self._on_operation(op, invisible)
             elif self._trails and op.known:
                 self._on_listing(op)
+            if op.may_change_data and op not in self._lost:
+                self._last_writes |= dict.fromkeys(op.keys, op)
+                self.assumed.update(() if op.known else op.keys)
+        self._executed = len(operations)
         end_ms = max((op.value.ended_ms for op in operations), default=0)
         self._compare(list(self._trails))
         for key, trail in self._trails.items():
@@ -242,23 +260,43 @@ class EffectTracker:
                 self._note_absence(trail)
             elif is_verified:
                 self._verified.update(trail.writes)
+                self._note_no_difference(trail)
             else:
                 self._report(trail, None, proves=False)
 
-    def settled(self) -> dict[AppOperation, Fate]:
-        """Return the fates of the followed writes that are not in `remaining`."""
-        found: dict[AppOperation, Fate] = {}
-        for op in {*self._lost, *self._undetermined} - self.remaining.keys():
-            if op in self.unchanged or (op in self._verified and op not in self._lost):
-                found[op] = "kept"
-            else:
-                found[op] = "expired" if op in self._expired else "superseded"
-        return found
+    def is_kept(self, write: AppOperation) -> bool:
+        """Return whether a followed write changed nothing, or a final read shows its effect."""
+        return write in self.unchanged or (write in self._verified and write not in self._lost)
+
+    def _excuse(self, writes: Iterable[AppOperation], witness: Witness) -> None:
+        for write in writes:
+            self.witnesses.setdefault(write, []).append(witness)
+
+    def _note_no_difference(self, trail: _Trail, *, has_contents: bool = True) -> None:
+        """Record the end of a trail whose key is the same with and without its writes."""
+        key, writes, at = trail.key, trail.writes, self._executed
+        contents = self._keyspace.copy(key) if has_contents else None
+        # Of several later writes to a collection, prefer the last with the same field or member.
+        similar = {op.value.args[1:3]: op for op in trail.later}
+        for write in writes:
+            by = similar.get(write.value.args[1:3]) or next(reversed(trail.later), None)
+            if by is not None and by.ret > write.call:
+                witness = Witness("replaced", key, by, contents=contents, at=at)
+            elif len(writes) > 1:
+                by = writes[0] if write is writes[-1] else writes[-1]
+                witness = Witness("cancelled", key, by, contents=contents, at=at)
+            elif (by := self._last_writes.get(key)) is not None:
+                witness = Witness("repeated", key, by, contents=contents, at=at)
+            else:  # for example, a transaction that creates a key and deletes it
+                witness = Witness("cancelled", key, write, contents=contents, at=at)
+            self._excuse([write], witness)
 
     def _note_absence(self, trail: _Trail) -> None:
         """Record the end of a trail whose key is absent both with and without its writes."""
-        if trail.expected_until or trail.actual_until:
-            self._expired.update(trail.writes)
+        if expires_ms := max(trail.expected_until, trail.actual_until):
+            self._excuse(trail.writes, Witness("expired", trail.key, expires_ms=int(expires_ms)))
+        else:  # the latest operation may have recreated the key
+            self._note_no_difference(trail, has_contents=not self._keyspace.lifetime(trail.key))
 
     def _on_listing(self, op: AppOperation) -> None:
         listed = self._keyspace.listing_mismatches(op.value.args, op.value.reply)
@@ -289,9 +327,11 @@ class EffectTracker:
         """End all trails, also if the flush is lost together with their writes."""
         self._compare(list(self._trails))
         for trail in self._trails.values():
+            writes = trail.writes
             trail.writes = [
-                op for op in trail.writes if op in self._lost or lineage.may_fork_between(op, flush)
+                op for op in writes if op in self._lost or lineage.may_fork_between(op, flush)
             ]
+            self._excuse({*writes} - {*trail.writes}, Witness("replaced", trail.key, flush))
         self._end(list(self._trails), flush, proves=False)
 
     def _on_operation(self, op: AppOperation, invisible: InvisibleWrites) -> None:
@@ -353,7 +393,9 @@ class EffectTracker:
         # If a script recreated an expiring key, then the old expiry does not excuse its loss.
         is_renewed = self._assumes_renewal and op in self._lost and try_renewing_keys(keyspace, op)
         self.has_assumed_renewal |= is_renewed
-        fits = is_renewed or execute_or_forget(keyspace, op)
+        is_retry = op in self._retries and not op.is_scripted
+        fits = is_renewed or execute_or_forget(keyspace, as_unanswered(op) if is_retry else op)
+        self._executed += 1
         is_known = was_known and keyspace.unknown.isdisjoint(keys)
         if without_ttl:  # the operation itself may have recreated the missing key
             is_known &= keyspace.lapsed == lapsed and all(map(keyspace.lifetime, without_ttl))
@@ -385,8 +427,9 @@ class EffectTracker:
             changed, is_known = {*changed, key}, False
         if not is_known:
             self.untracked.add(write)
-        elif not changed:
+        if not changed:
             self.unchanged.add(write)
+            self._note_repetition(write, met)
         for key in sorted(changed):
             new = prepared.get(key) or _Trail(keyspace, key, is_known=False)
             trail = trails.setdefault(key, new)
@@ -394,6 +437,14 @@ class EffectTracker:
             trail.is_invisible |= self._may_reads_miss(
                 write, execution.commands, invisible, old_lifetimes.get(key), trail.expected_until
             )
+
+    def _note_repetition(self, write: AppOperation, met: Container[bytes]) -> None:
+        """Record where a write may have changed nothing only because of an unanswered write."""
+        if "POP" not in write.value.name.upper():  # see `_repeated_keys`
+            for key in sorted(key for key in write.keys & self.assumed if key not in met):
+                by, contents = self._last_writes[key], self._keyspace.copy(key)
+                witness = Witness("repeated", key, by, contents=contents, at=self._executed)
+                self._excuse([write], witness)
 
     def _changed_keys(
         self, write: AppOperation, met: Mapping[bytes, _Trail], execution: _Execution
@@ -499,7 +550,11 @@ class EffectTracker:
         for key, trail in met.items():
             # An undetermined write may be lost together with the writes that it replaced.
             if key in replaced and op not in self._undetermined:
-                self._trails.pop(key, None)
+                if self._trails.pop(key, None) is not None:
+                    contents, at = keyspace.copy(key), self._executed
+                    self._excuse(
+                        trail.writes, Witness("replaced", key, op, contents=contents, at=at)
+                    )
             elif op.is_read:
                 trail.read_by = op
             elif fits and key in keyspace.written:
@@ -552,7 +607,7 @@ class EffectTracker:
                 differences = self._model.differences(trail.before, self._keyspace.copy(key))
                 trail.change = _classify_change(differences or {})
                 if differences == {} and not (trail.sources or trail.is_invisible):
-                    del self._trails[key]
+                    self._note_no_difference(self._trails.pop(key))
 
     def _written_before(self, op: AppOperation, keys: Iterable[bytes]) -> list[bytes]:
         """Return the keys whose trails began before an operation, so that it must reflect them."""

@@ -2,7 +2,7 @@
 
 The writes are counted before they are checked, and `write_fates` then enters their fates. A reply
 that proves an eviction or a loss can make a fate worse. No fate is a default, so a write that the
-check drops leaves the account unbalanced.
+check drops leaves the account unbalanced. A fate that excuses a write needs a witness.
 """
 
 from __future__ import annotations
@@ -15,12 +15,14 @@ from operator import attrgetter
 from typing import Final, Literal, get_args
 
 from harness.redis.application.checking.operations import AppOperation
+from harness.redis.application.checking.witnesses import Witness
 from harness.redis.history.recorded_commands import database_of, group_of
 from harness.redis.history.script_events import AMBIGUOUS_ERROR
 
 # docs/reference/results.md defines the fates. If a write's keys differ in fate, the later one wins.
 Fate = Literal["kept", "superseded", "expired", "evicted", "undetermined", "lost"]
 FATES: Final[tuple[Fate, ...]] = get_args(Fate)
+EXCUSES: Final[tuple[Fate, ...]] = ("superseded", "expired", "evicted")
 # Whether the final primary's history contains a write, regardless of whether its loss mattered.
 Survival = Literal["kept", "lost", "undetermined"]
 _COMPLETION_TIME: Final = attrgetter("completion_time")
@@ -42,6 +44,7 @@ class WriteAccount:
         self._abandoned: set[int] = set()
         self._survival: dict[int, Survival] = {}
         self._fates: dict[Hashable, tuple[Fate, AppOperation]] = {}  # by command
+        self._witnesses: dict[Hashable, Witness | None] = {}  # by command
         self._reported: set[Hashable] = set()
 
     # --- entries
@@ -68,9 +71,16 @@ class WriteAccount:
         self._survival.update((op.call, "undetermined") for op in guessed)
         self._abandoned.update(op.call for op in abandoned)
 
-    def enter(self, fate: Fate, writes: Iterable[AppOperation]) -> None:
-        """Give writes a fate, unless they already have a worse one."""
+    def enter(
+        self, claimed: Fate, writes: Iterable[AppOperation], witness: Witness | None = None
+    ) -> None:
+        """Give writes a fate, unless they already have a worse one.
+
+        A write whose excuse lacks a complete witness is undetermined.
+        """
         for op in writes:
+            is_founded = claimed not in EXCUSES or (witness and witness.is_complete(op))
+            fate = claimed if is_founded else "undetermined"
             if fate in ("lost", "evicted"):
                 self._survival[op.call] = "lost"
             elif fate == "undetermined" and self._survival.get(op.call) != "lost":
@@ -79,6 +89,7 @@ class WriteAccount:
                 old = self._fates.get(command)
                 if old is None or FATES.index(old[0]) < FATES.index(fate):
                     self._fates[command] = fate, op
+                    self._witnesses[command] = witness
 
     def report(self, writes: Collection[AppOperation]) -> None:
         """Enter the writes that the verdict calls lost. Any other lost write is an imbalance."""
@@ -99,6 +110,15 @@ class WriteAccount:
         """Return an operation for each write with one of the fates, except for verified writes."""
         found = (op for fate, op in self._fates.values() if fate in fates)
         return sorted(found, key=lambda op: op.call)
+
+    def excused(self) -> list[tuple[AppOperation, Fate, Witness]]:
+        """Return each superseded, expired or evicted write with its witness."""
+        found = [
+            (op, fate, witness)
+            for command, (fate, op) in self._fates.items()
+            if fate in EXCUSES and (witness := self._witnesses[command]) is not None
+        ]
+        return sorted(found, key=lambda each: each[0].call)
 
     def is_discarded(self, op: AppOperation) -> bool:
         """Return whether a failover or restart discarded an acknowledged write, harmful or not."""

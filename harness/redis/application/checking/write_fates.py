@@ -5,7 +5,8 @@
 2. *Observation.* Where no position does, the replies after a fork show how far the writes before it
    survived (`cuts`), or contradict the write itself.
 3. *The model.* It follows the effect of each write that is not known to be kept (`loss_effects`).
-   The write is harmless if its effect disappears before any reply shows the loss.
+   The write is harmless if its effect disappears before any reply shows the loss. That needs a
+   witness which no later read contradicts (`witnesses`).
 
 A write that positions or replies show to be kept never reaches the model, so a command that the
 model lacks cannot make it undetermined. Positions give way only to replies: one reply that shows a
@@ -19,14 +20,17 @@ from functools import cached_property
 from itertools import accumulate
 from typing import Literal, NamedTuple
 
+from harness.history.columns import OPEN
 from harness.redis.application.checking.branches import Assignment, BranchReplay
 from harness.redis.application.checking.change_evidence import ChangeEvidence
 from harness.redis.application.checking.cuts import CutFinder
+from harness.redis.application.checking.execution import execute_or_forget, try_execute
 from harness.redis.application.checking.lineage import Branch, Lineage
-from harness.redis.application.checking.loss_effects import EffectTracker, LostWrite
+from harness.redis.application.checking.loss_effects import EffectTracker, KeyLoss, LostWrite
 from harness.redis.application.checking.model import ServerModel
 from harness.redis.application.checking.operations import AppOperation, key_groups
 from harness.redis.application.checking.search import Search
+from harness.redis.application.checking.witnesses import Witness, check_witnesses
 from harness.redis.application.checking.write_account import Fate, WriteAccount, has_ambiguous_error
 
 Answer = Literal["kept", "lost"] | None  # None if a kind of evidence is absent
@@ -76,8 +80,13 @@ class WriteFates:
             assignment.abandoned.keys() - self._lost_by_position
         )
         # 3. The model. Following a write also finds the replies that contradict it.
-        self._effects = self._follow_effects()
-        self._harmless = self._harmless_writes()
+        self._effects, history = self._follow_effects()
+        self._witnesses: dict[AppOperation, Witness] = {}
+        self._refuted: set[AppOperation] = set()
+        self._harmless = self._settle(
+            self._effects, history, self.guessed | {*assignment.abandoned}
+        )
+        self._harmless |= self._settle_unverified()
         self._harmless_unless_renewed = self._writes_that_depend_on_renewal()
         self.disputed = self._effects.disputed
         self._contradicted = {w for w, e in self._effects.remaining.items() if e.is_contradicted}
@@ -85,8 +94,7 @@ class WriteFates:
 
     # --- the decision
 
-    def fate_of(self, write: AppOperation) -> Fate | None:
-        """Return the fate of a write; None only if a bug has dropped its evidence."""
+    def fate_of(self, write: AppOperation) -> Fate:
         if has_ambiguous_error(write):
             return self._fate_if_it_ran(write)
         answer = self._by_position(write) or self._by_observation(write)
@@ -96,8 +104,8 @@ class WriteFates:
             return self._harmless[write]
         if write in self._assignment.unverified or write in self._harmless_unless_renewed:
             return "undetermined"
-        if write not in self._effects.remaining:
-            return None
+        if write not in self._effects.remaining:  # it has no witness, and no known effect
+            return "undetermined"
         return "lost" if answer == "lost" and self._has_changed_data(write) else "undetermined"
 
     def _by_position(self, write: AppOperation) -> Answer:
@@ -145,8 +153,8 @@ class WriteFates:
         uncertain = assignment.undetermined | assignment.unverified
         account.place(assignment.operations, assignment.abandoned, uncertain)
         for op in assignment.operations:
-            if (op.writes or has_ambiguous_error(op)) and (fate := self.fate_of(op)):
-                account.enter(fate, [op])
+            if op.writes or has_ambiguous_error(op):
+                account.enter(self.fate_of(op), [op], self._witnesses.get(op))
 
     def lost(self) -> list[LostWrite]:
         remaining = self._effects.remaining
@@ -189,7 +197,10 @@ class WriteFates:
 
     # --- the model
 
-    def _follow_effects(self, *, assumes_renewal: bool = True) -> EffectTracker:
+    def _follow_effects(
+        self, *, assumes_renewal: bool = True
+    ) -> tuple[EffectTracker, list[AppOperation]]:
+        """Return the finished tracker, and the history that it executed."""
         abandoned, undetermined = self._assignment.abandoned, self._assignment.undetermined
         replay = self.replays.surviving
         unexplained, reads = set(replay.unexplained), self._reads_of_abandoned_branches()
@@ -200,19 +211,21 @@ class WriteFates:
             undetermined,
             unexplained,
             reads,
+            retries=self._assignment.retries,
             assumes_renewal=assumes_renewal,
         )
+        history = []
         if abandoned or undetermined:
             history = self._believed_history(replay.order(), reads)
             tracker.run(history, replay.keyspace, self._lineage)
-        return tracker
+        return tracker, history
 
     def _writes_that_depend_on_renewal(self) -> set[AppOperation]:
         """Return the writes whose loss matters only if a script found an expiring key expired."""
         if not self._effects.has_assumed_renewal:
             return set()
-        other_reading = self._follow_effects(assumes_renewal=False)
-        return self._effects.remaining.keys() - other_reading.remaining.keys()
+        other_reading, _ = self._follow_effects(assumes_renewal=False)
+        return self._effects.remaining.keys() - other_reading.remaining.keys() - self._refuted
 
     def _reads_of_abandoned_branches(self) -> dict[AppOperation, Branch]:
         """Return the reads that may show the loss of another abandoned branch, with their own."""
@@ -234,18 +247,53 @@ class WriteFates:
             if op not in abandoned and op not in executed
         }
 
-    def _harmless_writes(self) -> dict[AppOperation, Fate]:
-        """Return the writes that the model tracked until a read, or until their effect was gone."""
-        found = self._effects.settled()
-        if unverified := self._assignment.unverified:
-            # These are followed apart from the lost writes, whose search treats them as retained.
-            replay, followed = self.replays.surviving, unverified | self._assignment.undetermined
-            tracker = EffectTracker(
-                self._model, self._unknown, {}, followed, set(replay.unexplained)
-            )
-            tracker.run(replay.order(), replay.keyspace, self._lineage)
-            found |= {op: fate for op, fate in tracker.settled().items() if op in unverified}
+    def _settle(
+        self,
+        tracker: EffectTracker,
+        history: Sequence[AppOperation],
+        writes: Iterable[AppOperation],
+    ) -> dict[AppOperation, Fate]:
+        """Return the fates of the followed writes that are kept, or have witnesses that hold."""
+        lineage, abandoned = self._lineage, self._assignment.abandoned
+        surviving = set(self.replays.surviving.order()) if tracker.witnesses else set()
+        skipped = {
+            op
+            for op in history
+            if op not in surviving or (not op.may_change_data and lineage.is_after_replacement(op))
+        }
+        refuted = check_witnesses(self._model, tracker.witnesses, history, skipped)
+        found: dict[AppOperation, Fate] = {}
+        for write in (op for op in writes if op not in tracker.remaining):
+            if write in refuted:
+                witness, read = refuted[write]
+                # The witness rested on an unanswered write, such as the first attempt of a retry.
+                is_certain = witness.kind == "replaced" and witness.by and witness.by.known
+                if write in abandoned and witness.key in tracker.assumed and not is_certain:
+                    tracker.remaining[write] = self._loss_shown_by(read, write, witness.key)
+                    self._refuted.add(write)
+            elif tracker.is_kept(write):
+                found[write] = "kept"
+            elif witnesses := tracker.witnesses.get(write):
+                witness = self._witnesses[write] = max(witnesses, key=lambda w: w.kind == "expired")
+                found[write] = "expired" if witness.kind == "expired" else "superseded"
         return found
+
+    def _loss_shown_by(self, read: AppOperation, write: AppOperation, key: bytes) -> LostWrite:
+        """Describe a loss whose key the replays do not know without the write."""
+        written = self._model.keyspace([key])
+        execute_or_forget(written, write)
+        is_absent = try_execute(self._model.keyspace(read.keys - {key}), read)
+        loss = KeyLoss(written.lifetime(key), 0 if is_absent else 2**62, "reverted")
+        return LostWrite(write, read, {key: loss})
+
+    def _settle_unverified(self) -> dict[AppOperation, Fate]:
+        """Follow these writes apart from the lost writes, whose search treats them as retained."""
+        if not (unverified := self._assignment.unverified):
+            return {}
+        replay, followed = self.replays.surviving, unverified | self._assignment.undetermined
+        tracker = EffectTracker(self._model, self._unknown, {}, followed, set(replay.unexplained))
+        tracker.run(history := replay.order(), replay.keyspace, self._lineage)
+        return self._settle(tracker, history, unverified)
 
     def _believed_history(
         self, surviving: Sequence[AppOperation], reads: Iterable[AppOperation]
@@ -259,6 +307,7 @@ class WriteFates:
         times = list(accumulate(reversed(returns), min))[::-1]
         timed = [(time, 0, op) for time, op in zip(times, surviving, strict=True)]
         executed = {op.call for op in surviving}
+        lost_since: dict[int, int] = {}  # by epoch
         by_branch: dict[Branch, list[AppOperation]] = {}
         for write, branch in assignment.abandoned.items():
             if write.call not in executed:
@@ -275,7 +324,17 @@ class WriteFates:
             )
             # A write precedes the surviving operations that overlap it, which may then replace it.
             calls = accumulate((op.call for op in writes), max, initial=max(inherited, default=0))
-            timed += [(time, 1, op) for time, op in zip(list(calls)[1:], writes, strict=True)]
+            starts = list(calls)[1:]
+            timed += [(time, 1, op) for time, op in zip(starts, writes, strict=True)]
+            for time, op in zip(starts, writes, strict=True):
+                if op in self._lost_by_position:
+                    lost_since[op.epoch] = min(time, lost_since.get(op.epoch, OPEN))
+        # An unanswered write survives only if it preceded its primary's lost writes. The replay may
+        # have executed it later, where it would seem to replace them.
+        timed = [
+            (time if op.known else min(time, lost_since.get(op.epoch, OPEN)), rank, op)
+            for time, rank, op in timed
+        ]
         timed += [(op.call, 2, op) for op in reads]
         history = [op for *_, op in sorted(timed, key=lambda each: each[:2])]
         followed = {*assignment.abandoned, *assignment.undetermined}

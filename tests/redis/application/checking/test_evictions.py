@@ -325,3 +325,11 @@ def test_the_matching_excuses_as_many_keys_as_any_assignment(seed):
         sum(min(count, chosen.count(period)) for period, count in enumerate(counts))
         for chosen in product(*keys)
     )
+
+
+def test_an_evicted_write_names_its_evidence(tmp_path):
+    verdict = cache(tmp_path, "SET a 1; evict a; GET a").check()["kept-writes"]
+    (write,) = verdict.evidence["excused"]
+    assert (write["command"], write["outcome"]) == ("SET a 1", "evicted")
+    named = {"key": "a", "command": "GET a", "policy": "allkeys-lru", "evictions": 1}
+    assert named.items() <= write["witness"].items()

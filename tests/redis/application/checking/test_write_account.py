@@ -9,8 +9,8 @@ import pytest
 from harness.checkers.verdict import UNKNOWN
 from harness.history.record import Setting
 from harness.history.schema.reasons import Reason
-from harness.redis.application.checking.loss_effects import EffectTracker
 from harness.redis.application.checking.streaming import StreamingVerifier
+from harness.redis.application.checking.write_fates import WriteFates
 from harness.redis.application.recording import frames
 from targets.engine.models.recorded import RecordedCommands
 from tests.support.application.shard import Shard
@@ -144,13 +144,13 @@ def test_a_loss_at_a_later_fork_confirms_no_write_at_an_earlier_fork(shard):
 
 
 def test_a_dropped_entry_makes_the_check_unknown(shard, monkeypatch):
-    monkeypatch.setattr(EffectTracker, "settled", lambda self: {})
+    monkeypatch.setattr(WriteFates, "enter_into", lambda self, account: None)
     shard.send("SET b 1")
     shard.replace_primary(lost=1)
     shard.send("SET b 2")
     verdict = shard.check()["kept-writes"]
     assert (verdict.valid, verdict.reasons) == (UNKNOWN, (Reason.HARNESS_PROBLEM,))
-    assert "2 of 3 acknowledged writes" in verdict.why
+    assert "0 of 3 acknowledged writes" in verdict.why
 
 
 def test_a_lost_write_that_the_verdict_omits_makes_the_check_unknown(shard, monkeypatch):

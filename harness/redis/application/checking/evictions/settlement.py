@@ -27,6 +27,7 @@ from harness.redis.application.checking.loss_policy import LossPolicy
 from harness.redis.application.checking.model import ServerModel
 from harness.redis.application.checking.operations import AppOperation
 from harness.redis.application.checking.search import Search, connected_key_components
+from harness.redis.application.checking.witnesses import Witness
 from harness.redis.application.checking.write_account import Fate, WriteAccount
 from harness.redis.history.eviction_marks import EvictionMarks, marked, marks_of
 from harness.wording.sentences import format_count
@@ -301,7 +302,9 @@ class Evictions:
             self._protected[self._periods.all[entry.options[0]].policy] += 1
         else:
             self.keys[fate] += 1
-        self._account.enter(fate, entry.writes)
+        periods = (self._periods.all[number] for number in entry.options)
+        counted = next((each for each in periods if each.keys), None)
+        self._account.enter(fate, entry.writes, Witness("evicted", key, shown, period=counted))
         if is_protected or fate == "lost":
             found, losses = self._search.found, {key: KeyLoss(2**62, 0, "reverted")}
             found.lost += (LostWrite(write, shown, losses) for write in entry.writes)
