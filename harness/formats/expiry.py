@@ -13,7 +13,7 @@ from typing import Any, Final
 
 from harness.formats import field_names, scalars
 from harness.formats.fields import FieldMap
-from harness.formats.layout import AlternativeMapping, Assumption, Record, assuming
+from harness.formats.layout import AlternativeMapping, Assumption, Record, RecordSource, assuming
 from harness.formats.record_fields import Row
 from harness.formats.scalars import Time
 from harness.history.columns import freeze
@@ -34,11 +34,7 @@ _EVERY_KEY: Final = object()
 
 def doubts(fields: FieldMap) -> list[AlternativeMapping]:
     """Return the reading in which keys expire, if an ignored field may hold a TTL."""
-    names = [
-        name
-        for name in _ttl_fields(fields)
-        if fields.source.is_partial or any(_has_ttl(each, name) for each in fields.source.records)
-    ]
+    names = [name for name in _ttl_fields(fields) if _may_have_ttl(fields.source, name)]
     if not names:
         return []
     ignore = " ".join(f"--field {quote(f'{name}={field_names.IGNORE}')}" for name in names)
@@ -83,6 +79,12 @@ def _ttl_fields(fields: FieldMap) -> list[str]:
 
 def _has_ttl(record: Record, name: str) -> bool:
     return field_names.normalize_word(record.get(name)) not in _NO_TTL
+
+
+def _may_have_ttl(source: RecordSource, name: str) -> bool:
+    if source.is_partial:  # a table's selection has a filled cell if the whole table has one
+        return not source.is_table or any(record.get(name) for record in source.records)
+    return any(_has_ttl(record, name) for record in source.records)
 
 
 def _operations(rows: Sequence[Row]) -> Iterator[tuple[Row, Row]]:

@@ -28,7 +28,7 @@ from harness.checkers.history_files.assumed_values import (
 from harness.checkers.history_files.initial_values import apparent_initial_values
 from harness.checkers.history_files.loading import HistoryUnderCheck
 from harness.checkers.history_files.named_models import MODEL_ERRORS
-from harness.checkers.model_names import WEAK_MODELS
+from harness.checkers.model_names import LOG_MODELS, WEAK_MODELS
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.checkers.witness import Witness, has_unwritten_value, witnesses
 from harness.errors import HistoryError, UsageError
@@ -65,7 +65,8 @@ class _Cause(NamedTuple):
 def with_likely_cause(subject: HistoryUnderCheck, verdict: Verdict, check: ModelCheck) -> Verdict:
     """Name the reading that removes a counterexample. The verdict is unknown if none remains."""
     witness = next(iter(witnesses(verdict.evidence)), None)
-    if witness is None or not witness.operations:
+    is_log = witness is None and subject.how.model in LOG_MODELS and not subject.ours
+    if not is_log and (witness is None or not witness.operations):
         return verdict
     model = next(iter(verdict.evidence.get("models", ())), subject.how.model)
 
@@ -80,7 +81,12 @@ def with_likely_cause(subject: HistoryUnderCheck, verdict: Verdict, check: Model
 
     clause, is_doubtful = "", False
     with suppress(*_ERRORS):
-        if (pairs := _relevant_pairs(subject, verdict, witness)) is not None:
+        if witness is None:  # a log's findings do not list their operations
+            first = subject.pairs[:MAX_OPERATIONS]
+            if any(map(is_printed_bytes, _scalars([pair.value for pair in first]))):
+                shown = {pair.invoke.index for pair in first}
+                clause, is_doubtful = _try_causes(subject, subject.pairs[:], shown, recheck)
+        elif (pairs := _relevant_pairs(subject, verdict, witness)) is not None:
             clause, is_doubtful = _try_causes(subject, pairs, {*witness.operations}, recheck)
         elif subject.initial is None and has_unwritten_value(verdict.evidence):
             clause = "" if witness.later else UNVERIFIED_HINT
@@ -106,14 +112,16 @@ def _relevant_pairs(
     pairs = subject.pairs
     if max(witness.operations) <= pairs[min(len(pairs), MAX_OPERATIONS) - 1].invoke.index:
         return pairs[:MAX_OPERATIONS]
-    # A string among numbers, or the reverse, matches no write. Nor does an initial value.
-    if not has_unwritten_value(verdict.evidence) or subject.ours:
+    if subject.ours:
         return None
     shown = subject.pairs_at(witness.operations)
     values = [subject.how.initial, *(pair.value for pair in (*shown, *pairs[:TYPE_SAMPLE]))]
-    is_misspelled = any(each == "" or is_printed_bytes(each) for each in _scalars(values))
-    has_other_types = is_misspelled or _numeric_string_among_numbers(values) is not None
-    if not has_other_types and _follows_a_write(subject, shown):
+    if any(each == "" or is_printed_bytes(each) for each in _scalars(values)):
+        return pairs[:]
+    # A string among numbers, or the reverse, matches no write. Nor does an initial value.
+    if not has_unwritten_value(verdict.evidence):
+        return None
+    if _numeric_string_among_numbers(values) is None and _follows_a_write(subject, shown):
         return None
     return pairs[:]
 

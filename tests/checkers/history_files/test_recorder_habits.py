@@ -129,6 +129,17 @@ def test_printed_bytes(check, monkeypatch, suffix, written, seen, is_late) -> No
     assert check(suffix, text_of(suffix, stale))[0] == INVALID
 
 
+@pytest.mark.parametrize(("seen", "expected"), [("b'a'", UNKNOWN), ("b'z'", INVALID)])
+def test_printed_bytes_in_logs_and_queues(check, monkeypatch, seen, expected) -> None:
+    log = rows(("append", "a", {"result": 0}), ("poll", None, {"result": [[0, seen]]}))
+    assert check("jsonl", text_of("jsonl", log), model="log")[0] == expected
+    monkeypatch.setattr(likely_causes, "MAX_OPERATIONS", 1)
+    queue = rows(("enqueue", "a"), ("dequeue", seen))
+    assert (
+        check("csv", text_of("csv", queue), "--initial", "null", model="fifo-queue")[0] == expected
+    )
+
+
 @pytest.mark.parametrize("suffix", ["jsonl", "edn"])
 def test_an_empty_string_for_an_absent_key(check, suffix) -> None:
     text = text_of(suffix, rows(("write", "a"), ("read", "a"), ("del", None), ("read", "")))
