@@ -6,12 +6,13 @@ ledger does: only the write that added an unreceived item is compared with the l
 
 from __future__ import annotations
 
+import re
 import zlib
-from collections.abc import Iterable, Sequence
-from typing import Final
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from typing import Any, Final
 
 from harness.checkers.verdict import UNKNOWN
-from harness.history.event_types.client_activity import ItemIncident, ItemSummary
+from harness.history.event_types.client_activity import ItemIncident, ItemSummary, QueueBalance
 from harness.history.results import StrictResult
 from harness.history.schema.reasons import Reason
 from harness.redis.application.checking.analysis import Analysis
@@ -21,16 +22,23 @@ from harness.redis.application.checking.symptoms.base import secs
 from harness.redis.application.checking.symptoms.item_account import Entry
 from harness.redis.application.checking.tolerated_losses import classify_losses
 from harness.redis.application.checking.write_account import FATES, WriteAccount
+from harness.redis.command_table import WRITING_SCRIPTS
+from harness.redis.history.script_events import call_number, decoded_call
+from harness.redis.script_source import may_compute_commands
 from harness.wording.sentences import format_count, join_with_and
 
 MAX_NAMED_QUEUES: Final = 3
 _ADDITIONS: Final = frozenset({"LINSERT", "LPUSH", "LPUSHX", "RPUSH", "RPUSHX", "XADD", "ZADD"})
+_ADDS: Final = re.compile(rf"\b({'|'.join(sorted(_ADDITIONS))})\b", re.IGNORECASE)
 
 
 def discarded_items(
-    summary: ItemSummary, entries: Sequence[Entry], analysis: Analysis
+    summary: ItemSummary, entries: Sequence[Entry], analysis: Analysis, scripts: Mapping[str, str]
 ) -> StrictResult | None:
-    """Return the result if the database may have lost items without permission; otherwise None."""
+    """Return the result if the database may have lost items without permission; otherwise None.
+
+    `scripts` is `TrafficSeen.scripts`.
+    """
     if summary.balances is None:
         return _without_balances(analysis) if summary.queues else None
     additions = [
@@ -58,7 +66,7 @@ def discarded_items(
             "loss by the database that no option tolerates"
         )
         return StrictResult(valid=UNKNOWN, why=why, reasons=(Reason.INSUFFICIENT_EVIDENCE,))
-    return None
+    return _with_untracked_additions(summary.balances, analysis, scripts)
 
 
 def _describe(items: Sequence[ItemIncident]) -> str:
@@ -105,15 +113,45 @@ def _untolerated(writes: Iterable[AppOperation], analysis: Analysis) -> tuple[se
     return {e.write.call for e in losses.violations}, {e.write.call for e in losses.unmeasured}
 
 
+def _has_forbidden_loss(analysis: Analysis, is_addition: Callable[[AppOperation], bool]) -> bool:
+    """Return whether the database may have lost one of some writes, without permission."""
+    account = analysis.account
+    unretained = (op for op in account.writes(*FATES) if account.survival_of(op) != "kept")
+    writes = list(filter(is_addition, unretained))
+    return not set.union(*_untolerated(writes, analysis)).isdisjoint(op.call for op in writes)
+
+
+def _with_untracked_additions(
+    queues: Iterable[QueueBalance], analysis: Analysis, scripts: Mapping[str, str]
+) -> StrictResult | None:
+    """Decide the additions that the ledger lacks: a script's XADD, and unobserved scripts."""
+    keys = {each.raw_key.encode("latin-1") for each in queues}
+    keys = {key for key in keys if not analysis.policy.may_lose_key(key)}
+
+    def adds_untracked_item(call: Sequence[Any]) -> bool:
+        details = decoded_call(scripts.get(f"#{call_number(call)}", ""))
+        if details.trace is not None:
+            streams = (args[1:2] for args in details.trace if str(args[0]).upper() == "XADD")
+            return any(str(key).encode() in keys for each in streams for key in each)
+        text = scripts.get(details.library or str(call[1]))
+        return text is None or may_compute_commands(text) or bool(_ADDS.search(text))
+
+    def is_addition(op: AppOperation) -> bool:
+        calls = (args for args in op.value.commands if args[0] in WRITING_SCRIPTS and args[1:])
+        return not keys.isdisjoint(op.keys) and any(map(adds_untracked_item, calls))
+
+    if not keys or not _has_forbidden_loss(analysis, is_addition):
+        return None
+    why = (
+        "the database may have lost items that a script added, which the ledger cannot track if "
+        "they are stream entries or the script was not observed; --may-lose exempts a queue"
+    )
+    return StrictResult(valid=UNKNOWN, why=why, reasons=(Reason.BLIND_SPOT,))
+
+
 def _without_balances(analysis: Analysis) -> StrictResult | None:
     """Decide a run whose ledger does not identify the additions of unreceived items."""
-    account = analysis.account
-    writes = [
-        op
-        for op in account.writes(*FATES)
-        if _may_add_items(op) and account.survival_of(op) != "kept"
-    ]
-    if set.union(*_untolerated(writes, analysis)).isdisjoint(op.call for op in writes):
+    if not _has_forbidden_loss(analysis, _may_add_items):
         return None
     why = (
         "the database may have lost additions to a queue, and the run did not record which items "

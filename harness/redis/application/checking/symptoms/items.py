@@ -126,7 +126,8 @@ class LostItems(_ItemCheck):
         if verdict.valid is False or not (activity and activity.whole and activity.items):
             return verdict
         entries = self.account(activity, Recovery(recorded, activity)).entries
-        strict = discarded_items(activity.items, entries, self._analyzer.of(recorded))
+        scripts = next((each.what.scripts for each in recorded.events.of(TrafficSeen)), {})
+        strict = discarded_items(activity.items, entries, self._analyzer.of(recorded), scripts)
         if strict is not None and (verdict.valid is True or strict.valid is False):
             verdict.strict = strict
         return verdict

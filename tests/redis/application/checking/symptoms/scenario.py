@@ -177,6 +177,9 @@ class Scenario:
     def answered(self, key, since, until, database):
         return []
 
+    def writes(self, *fates):
+        return []
+
 
 def drop_reply(run, time, command, reply):
     """Send a command on a new connection, which breaks before the reply is delivered."""

@@ -105,6 +105,20 @@ def test_a_repeated_payload_is_judged_by_its_own_additions(tmp_path, options, ex
     assert check(program, "RPUSH q 2-0", **options).as_required().valid is expected
 
 
+@pytest.mark.parametrize(
+    ("call", "options", "expected"),
+    [
+        ("'RPUSH',KEYS[1],'2-0'", {}, UNKNOWN),
+        ("'RPUSH',KEYS[1],'2-0'", {"may_lose": ("q",)}, True),
+        ("'LREM',KEYS[1],1,'1-0'", {}, True),
+    ],
+)
+def test_the_lost_addition_of_an_unobserved_script_does_not_pass(tmp_path, call, options, expected):
+    program = partitioned(tmp_path)
+    program.run.send(f"EVAL return(redis.call({call})) 1 q")
+    assert check(program, **options).as_required().valid is expected
+
+
 def test_only_naming_the_check_changes_the_exit_code(tmp_path):
     program = partitioned(tmp_path)
     program.run.send("RPUSH q 2-0")
@@ -129,5 +143,5 @@ def test_a_ledger_without_additions_cannot_pass_after_a_lost_one(tmp_path, lost,
     program.run.send(lost)
     check(program)
     analysis = Analyzer(RecordedCommands()).of(program.run.recorded)
-    strict = discarded_items(ItemSummary(queues=1), [], analysis)
+    strict = discarded_items(ItemSummary(queues=1), [], analysis, {})
     assert (strict and strict.reasons) == reasons
