@@ -3,7 +3,8 @@ description: Test the consistency of a Redis-compatible database under injected 
 inputs:
   run:
     description: >-
-      Options for `harness run`, written as on a command line.
+      Options for `harness run`, written as on a command line. A test file whose faults or
+      requirements are only in [matrix] or [variants] is passed to `harness matrix`.
     required: true
   package:
     description: The package to install with pip; defaults to a cached wheel of this action's source
@@ -65,11 +66,16 @@ runs:
         ln -sf "$venv/bin/harness" "$venv/command/harness"
         echo "$venv/command" >>"$GITHUB_PATH"
     # Python splits the options as a shell would, but does not execute anything in them.
+    # If the choice of the command fails, `harness run` reports the mistake in the options.
     - shell: bash
       env: {OPTIONS: "${{ inputs.run }}"}
       run: |
         exec python3 -I -c '
-        import os, shlex
+        import os, shlex, subprocess
         options = shlex.split(os.environ["OPTIONS"])
-        os.execvp("harness", ["harness", "run", "--junit", "harness.xml", *options])
+        python = os.environ["RUNNER_TEMP"] + "/harness-venv/bin/python"
+        choose = "import sys, harness.cli.file_options as f; print(f.command_to_run(sys.argv[1:]))"
+        chosen = subprocess.run([python, "-P", "-c", choose, *options], capture_output=True, text=True)
+        command = "matrix" if chosen.stdout.split()[-1:] == ["matrix"] else "run"
+        os.execvp("harness", ["harness", command, "--junit", "harness.xml", *options])
         '

@@ -30,6 +30,15 @@ from harness.cli.file_faults import (
     fault_command_text,
     read_fault_parameters,
 )
+from harness.cli.file_requests import (
+    COMMANDS,
+    TABLES,
+    VARIANTS,
+    chosen_variant,
+    command_for,
+    refuse_dropped_keys,
+    why_harmless,
+)
 from harness.cli.parameters import Command
 from harness.errors import UsageError
 from harness.inputs.description_file import TABLE as DATABASE
@@ -43,7 +52,6 @@ from harness.registry import did_you_mean, names
 from harness.spec import ALL, FLAGS
 from harness.violations.checks import LIMIT_FIELDS
 
-COMMANDS: Final = ("run", "hunt", "matrix")  # each can have a table with keys for it alone
 DEFAULT_FILE: Final = "test.toml"
 TYPED_ARGUMENTS: Final = "harness.typed"  # the key in `Context.meta` of the user's own arguments
 MATRIX_AXES: Final = ("target", "workload", "nemesis")
@@ -63,8 +71,6 @@ WHOLE_MATRIX_OPTIONS: Final = frozenset(
         "until_invalid",
     }
 )
-VARIANTS: Final = "variants"
-TABLES: Final = (*COMMANDS, FAULTS, VARIANTS)
 RELATIVE_TO_FILE: Final = ("--config", "--sentinel-config", "--acl-file")
 NOT_IN_FILES: Final = ("resume", "file")
 # Keys that no server has as a setting. Others do overlap, such as `timeout` and `port`.
@@ -188,9 +194,10 @@ class CommandWithTestFile(Command):
             return remaining
         translator, typed = Translator(file, ctx), self.typed_options(ctx, args)[1]
         settings = translator.settings
-        if "variant" in typed:
-            settings = translator.variant(typed["variant"]).apply(settings)
+        if (variant := chosen_variant(file, str(self.name), typed)) is not None:
+            settings = translator.variant(variant).apply(settings)
         args = translator.translate(settings, args, typed, [])
+        refuse_dropped_keys(file, str(self.name), typed)
         translator.report_ignored()
         return super().parse_args(ctx, args)
 
@@ -217,6 +224,23 @@ class CommandWithTestFile(Command):
         if not is_nested and ctx.params.get("resume") is None and _ignores_default_file(args):
             advice = f"to use it, run `harness {self.name} {DEFAULT_FILE}`"
             echo(f"harness: ignoring {DEFAULT_FILE} in this directory; {advice}", err=True)
+
+
+def command_to_run(args: list[str]) -> str:
+    """Return `run`, or `matrix` if only that honours the test file in these arguments of `run`.
+
+    The GitHub action calls this function. Raises `UsageError`.
+    """
+    run = load_command("run")
+    ctx = click.Context(run)
+    values, typed = run.typed_options(ctx, args)
+    if not isinstance(values.get("test_file"), str):
+        return "run"
+    file = TomlFile(Path(values["test_file"]))
+    if isinstance(file.content.get("matrix"), list):
+        return "matrix"
+    Translator(file, ctx)  # validates the tables
+    return "matrix" if command_for(file, typed) == "matrix" else "run"
 
 
 def _ignores_default_file(args: list[str]) -> bool:
@@ -302,10 +326,6 @@ class Translator:
         settings = dict(settings)
         self._ignored.append([])
         self._drop_overridden(settings, typed)
-        has_faults = {"--nemesis", "--plan"} & settings.keys() or {"nemesis", "plan"} & typed.keys()
-        is_single_run = self._name == "run" and self.variants and not has_faults
-        if is_single_run and "nemesis" in self.file.content.get("matrix", {}):
-            self._ignore(("matrix", "nemesis"), "only `harness matrix` injects these faults")
         if self._name != "up":  # there, `harness fault` selects the faults later
             self._select_faults(settings, typed)
         own: list[str] = []
@@ -315,8 +335,9 @@ class Translator:
                 own += self._arguments(setting, option, typed)
             elif self._name == "matrix" and applies_to_each_run(setting.flag):
                 for_runs += self._arguments(setting, options_of("run")[setting.flag], typed)
-            else:
-                self._ignore(setting.path, f"`harness {self._name}` has no such option")
+            elif why := why_harmless(self._name, setting.flag.removeprefix("--"), setting.value):
+                # `refuse_dropped_keys` reports the other keys.
+                self._ignore(setting.path, f"`harness {self._name}` has no such option, and {why}")
         for previous, argument in itertools.pairwise(["", *args]):
             flag, equals, value = argument.partition("=")
             if previous == "--nemesis":

@@ -11,7 +11,7 @@ from typing import Final
 
 import click
 
-from harness.cli.file_options import DEFAULT_FILE
+from harness.cli.file_options import DEFAULT_FILE, command_to_run
 from harness.cli.output import screen
 from harness.cli.parameters import Command
 from harness.errors import UsageError
@@ -152,8 +152,11 @@ def command(
 
         comparison = configuration_test(file.parent, config, sentinel_config, int(nodes or 3))
         name, test = "matrix", comparison.text
-    run = shlex.join(["harness", name, f"./{file}" if str(file).startswith("-") else str(file)])
-    files = {} if ci and file.is_file() else {file: test}
+    argument = f"./{file}" if str(file).startswith("-") else str(file)
+    files = {file: test}
+    if ci and file.is_file():
+        name, files = command_to_run([argument]), {}
+    run = shlex.join(["harness", name, argument])
     if ci:
         if "${{" in run:  # GitHub would evaluate it, even in quotes
             raise UsageError(f"{file}: a workflow cannot name this file; choose another name")

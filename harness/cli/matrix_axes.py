@@ -25,7 +25,6 @@ from harness.cli.arguments import (
 )
 from harness.cli.file_options import (
     MATRIX_AXES,
-    VARIANTS,
     CommandWithTestFile,
     Setting,
     Translator,
@@ -33,6 +32,7 @@ from harness.cli.file_options import (
     applies_to_each_run,
     override,
 )
+from harness.cli.file_requests import VARIANTS, refuse_dropped_keys
 from harness.cli.parameters import Command
 from harness.errors import UsageError
 from harness.inputs.toml_file import TomlFile
@@ -157,6 +157,8 @@ class MatrixCommand(CommandWithTestFile):
                 params, typed = self.typed_options(ctx, words)
                 words = translator.translate(settings, words, typed, list(params["options"][1:]))
                 yield _Line(tuple(words), scenario.name)
+        for_runs = load_command("run").typed_options(ctx, join_arguments(choices[0]))[1]
+        refuse_dropped_keys(file, "matrix", for_runs | self.typed_options(ctx, _words(own, []))[1])
         translator.report_ignored()
 
 

@@ -21,6 +21,8 @@ from harness.cli.file_options import TEST_FILE_ARGUMENT, CommandWithTestFile
 from harness.cli.gate_options import GATE_OPTION, MAX_DEGRADED_OPTION, MAX_UNAVAILABLE_OPTION
 from harness.cli.output.text import RESULTS, LiveLine
 from harness.cli.parameters import Time
+from harness.cli.run import command as run_options
+from harness.cli.run import parse_required_faults
 from harness.cli.server_options import (
     ACL_FILE_OPTION,
     ANSWERS_AS_OPTION,
@@ -64,6 +66,12 @@ SECRET_VARIABLES = (
     "HARNESS_TOKEN",
 )
 
+# Options of `harness run` that a background database also supports.
+RUN_OPTIONS = (
+    "consistency", "max_recovery_s", "max_p99_s", "require_ok", "require_faults", "env_options",
+    "bug", "first_port",
+)  # fmt: skip
+
 
 @click.command(
     name="up",
@@ -78,7 +86,8 @@ SECRET_VARIABLES = (
     groups={
         "Common options": "--target --nodes --name --export --reuse",
         "Checks at `harness down`": "--gate --application-must-pass --fail-on --write-concern "
-        "--max-loss --may-lose --must-keep --max-unavailable --max-degraded",
+        "--max-loss --may-lose --must-keep --max-unavailable --max-degraded --max-recovery "
+        "--max-p99 --consistency --require-ok --require-fault",
         "Faults": "--fault-command",
         **SERVER_GROUPS,
         "Output": "--json --keep-values --results",
@@ -216,6 +225,9 @@ def command(
     return 0
 
 
+command.params += [each for each in run_options.params if each.name in RUN_OPTIONS]
+
+
 def _start_database(
     state_file: StateFile,
     params: Mapping[str, Any],
@@ -223,8 +235,8 @@ def _start_database(
     results_dir: Path,
     line: LiveLine,
 ) -> None:
-    for fault in fault_commands:
-        catalogue.fault(fault, fault_commands)  # raises `UsageError` if the definition is invalid
+    for fault in (*fault_commands, *parse_required_faults(params["require_faults"])):
+        catalogue.fault(fault, fault_commands)  # raises `UsageError` if it is unknown or invalid
     # Compare with False by identity: a threshold of 0 equals False, but is set.
     options = {k: v for k, v in params.items() if v is not False and v not in (None, ())}
     spec, password = spec_from_options(

@@ -89,7 +89,8 @@ def test_a_cluster_has_the_same_scenarios_and_variants(name):
 
 def test_the_clients_of_a_cluster_keep_writing_to_every_shard():
     Path("redis.conf").write_text("cluster-enabled yes")
-    spec = init() and resolve_command_line(["run", "test.toml", "--variant=as it is"])["specs"][0]
+    one_run = ["run", "test.toml", "--variant=as it is", "--nemesis=none"]
+    spec = init() and resolve_command_line(one_run)["specs"][0]
     elements = Values(size=spec["value_size"]).cap_collection_size(ELEMENTS_PER_KEY)
     keys_per_s = spec["rate"] * (100 - READS_PERCENT) / 100 / elements
     shards = [slot_of(f"h:s{key}") * 3 // 16384 for key in range(int(40 * keys_per_s))]
@@ -238,11 +239,12 @@ def test_bad_input_writes_nothing(arguments, message, capsys):
     assert not Path("test.toml").exists()
 
 
-@pytest.mark.parametrize("faults", [[], ["--nemesis", "kill"]])
-def test_a_single_run_warns_that_it_lacks_the_faults_of_the_matrix(faults, capsys):
+def test_a_single_run_needs_a_choice_among_the_faults_of_the_matrix(capsys):
     init()
-    resolve_command_line(["run", "test.toml", "--variant", "MemoryDB", *faults])
-    assert ("only `harness matrix` injects" in capsys.readouterr().err) == (not faults)
+    one_run = ["run", "test.toml", "--variant", "MemoryDB"]
+    assert run_command(one_run) == 254
+    assert "`harness matrix test.toml`" in " ".join(capsys.readouterr().err.split())
+    assert resolve_command_line([*one_run, "--nemesis", "kill"])["specs"][0]["nemesis"] == "kill"
 
 
 @pytest.mark.system

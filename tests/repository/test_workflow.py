@@ -188,10 +188,11 @@ def test_the_github_action_builds_once_and_fails_on_a_violation(runner: Runner) 
     command = run_step(runner, "command -v harness", PATH=path)
     assert command.startswith(f"{home}/second/harness-venv/")
     assert run_step(runner, "command -v python3", PATH=path) == python, "the job keeps its Python"
-    lossy = "--target redis-model --env simulated --workload set --nemesis 'partition,failover'"
+    lossy = "--target redis-model --env simulated --workload 'set'"
+    (runner.home / "lossy.toml").write_text("[matrix]\nnemesis = ['partition,failover']")
     for options, code in (
         ("--target redis --time-limit 1 --overtime 60 --option save=''", 0),
-        (f"{lossy} --time-limit 4 --seed 1", 1),
+        (f"lossy.toml {lossy} --time-limit 4 --seed 1", 1),
     ):
         job.context["inputs.run"] = options
         job.execute(run, code=code)

@@ -151,7 +151,7 @@ def _assemble(
     try:
         return build(resolved, folder, plan, where, trace)
     except WrongTarget as e:
-        if spec.consistency or spec.is_background:  # `harness up` has no --consistency
+        if spec.consistency or spec.is_background:
             e.changes.pop("consistency", None)
         if (right := spec.changed(**e.changes)) is None:
             raise
