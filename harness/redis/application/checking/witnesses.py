@@ -30,7 +30,7 @@ class Witness(Struct, eq=False, frozen=True):
         kind: A later write *replaced* the effect, another write *cancelled* it, the key already
             had the contents (*repeated*), or the key *expired* or was *evicted*.
         by: That other write, or the operation whose reply shows the eviction.
-        expires_ms: The Unix time at which the key had expired, both with and without the write.
+        expires_ms: The earliest Unix time at which the key expires both with and without the write.
         period: A period in which the server counted evictions that can explain the key.
         contents: A snapshot of the key, which must be the same without the write.
         at: The number of operations of the followed history that precede the snapshot.
