@@ -177,7 +177,7 @@ def test_run_uses_the_system_and_check_and_shrink_handle_the_result(
 
     code, output = harness("shrink", "results/latest")
     assert code == USAGE
-    is_accepted = EXPECTED["shrink", option] == STORED
+    is_accepted = EXPECTED["shrink", option] != NOT_SIMULATED
     assert ("no check failed" if is_accepted else "servers that the harness starts") in output
 
 
