@@ -56,7 +56,7 @@ def _outcome(results: Results) -> object:
     return (
         results.valid,
         results.exit_code,
-        results.application and results.application.valid,
+        None if results.application is None else results.application.valid,
         len(results.warnings),
         [each.id for each in results.violations],
         {name: (c.valid, c.judged, c.reasons) for name, c in results.claims.items()},

@@ -36,6 +36,7 @@ from harness.errors import EnvironmentFailed, HarnessError, Unreachable, UsageEr
 from harness.history.record import Plan
 from harness.inputs.known_secrets import conceal
 from harness.inputs.user_errors import describe_exception, locate_user_error
+from harness.printing import echo
 from harness.registry import load
 from harness.results import Run, plan_run
 from harness.running.building.assembly import assemble, redacting_run
@@ -170,7 +171,8 @@ class BackgroundDatabase:
             trace = conceal("".join(traceback.format_exception(e))) if is_bug else ""
             # The results include a checker's exception, so `harness down` can show them all.
             if self._folder.report.exists() and self._folder.read_results().error_code:
-                print(trace, end="", file=sys.stderr, flush=True)  # to logs/harness.log
+                for line in trace.splitlines():
+                    echo(line, err=True)  # to logs/harness.log
                 self._update_state(ended=True, traceback=trace)
             else:
                 self._update_state(ended=True, traceback=trace, error=_serialize_error(e))

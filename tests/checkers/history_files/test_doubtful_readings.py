@@ -1,8 +1,5 @@
 """A doubt about a file decides no verdict, and the option that its message names resolves it."""
 
-import csv
-import io
-import json
 import os
 import random
 import threading
@@ -10,27 +7,11 @@ import threading
 import pytest
 
 from harness.checkers.history_files import check as file_check
-from harness.checkers.history_files import loading
 from harness.cli import run_command
-from harness.formats import edn
+from tests.checkers.history_files.doubtful_files import run as run
+from tests.checkers.history_files.doubtful_files import table, text_of
 from tests.support.exploration import seeds
 from tests.support.judged_runs import INVALID, UNKNOWN, VALID
-
-
-@pytest.fixture(params=["small", "large"])
-def run(request, tmp_path, monkeypatch, capsys):
-    """Check a text, also on the paths of large files. Return the exit code and the message."""
-    if request.param == "large":
-        monkeypatch.setattr(loading, "MIN_SCANNED_RECORD_BYTES", 0)
-        monkeypatch.setattr(file_check, "MIN_STRICT_FIRST_BYTES", 0)
-
-    def run(suffix, text, *flags, model="cas-register"):
-        path = tmp_path / f"h.{suffix}"
-        path.write_text(text)
-        code = run_command(["check", "--model", model, *flags, str(path)])
-        return code, capsys.readouterr().out
-
-    return run
 
 
 def events(*operations):
@@ -43,29 +24,6 @@ def events(*operations):
         found.append({"type": rest[1] if rest[1:] else "ok", **event, "value": value})
         found[-2]["time"], found[-1]["time"] = start, end
     return found
-
-
-def text_of(suffix, records):
-    if suffix == "csv":
-        text = io.StringIO()
-        writer = csv.DictWriter(text, [*{name: 0 for each in records for name in each}])
-        writer.writeheader()
-        writer.writerows(records)
-        return text.getvalue()
-    if suffix == "edn":
-        lines = (" ".join(f":{k} {edn.write(v)}" for k, v in each.items()) for each in records)
-        return "".join(f"{{{line}}}\n" for line in lines)
-    if suffix == "log":
-        return "".join(
-            f"INFO [main] jepsen.util: {each['time'] or ''} {each['process']}\t:{each['type']}\t"
-            f":{each['f']}\t{edn.write(each['value'])}\n"
-            for each in records
-        )
-    return "".join(json.dumps(each) + "\n" for each in records)
-
-
-def table(header, *rows):
-    return "".join(f"{line}\n" for line in (header, *rows))
 
 
 def nil_read(suffix, last):

@@ -7,7 +7,8 @@ import pytest
 
 from harness.checkers.history_files import likely_causes
 from harness.cli import run_command
-from tests.checkers.history_files.test_doubtful_readings import run, table, text_of  # noqa: F401
+from tests.checkers.history_files.doubtful_files import run as run
+from tests.checkers.history_files.doubtful_files import table, text_of
 from tests.support.exploration import seeds
 from tests.support.judged_runs import INVALID, UNKNOWN, VALID
 
@@ -15,7 +16,7 @@ SUFFIXES = ["csv", "jsonl", "edn"]
 
 
 @pytest.fixture
-def check(run):  # noqa: F811
+def check(run):
     return run
 
 

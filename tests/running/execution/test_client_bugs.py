@@ -14,7 +14,7 @@ from harness.checkers.verdict import UNKNOWN
 from harness.inputs.known_secrets import learn
 from harness.running.execution.client_bugs import LOG, ClientBugs
 from tests import test_plain_clients as plain
-from tests.running.execution.test_worker import READ, WRITE, make_worker, perform
+from tests.running.execution.workers import READ, WRITE, make_worker, perform
 
 LIBRARY = "def send(connection): connection.write()\ndef typo(): missing\nclass Miss(KeyError): ..."
 BUGS = [

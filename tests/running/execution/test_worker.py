@@ -6,68 +6,21 @@ import asyncio
 import itertools
 import random
 from collections.abc import Awaitable, Callable
-from types import SimpleNamespace
 from typing import Any
 
 import pytest
 
-from harness import Client, Features, Op, TargetOptions, WorkloadOptions
+from harness import Client, Op, WorkloadOptions
 from harness.client import WrongReply
 from harness.generators import Context
 from harness.registry import load
-from harness.running.execution.worker import Worker, WorkerOptions
-from harness.topology import Shard, Topology
-from tests.simulation.worlds import world
+from tests.running.execution.workers import CAS, NODES, READ, WRITE, make_worker, perform
 
-NODES = ("n1", "n2", "n3")
-READ, WRITE, CAS = ("read", [7, None]), ("write", [7, 1]), ("cas", [7, [1, 2]])
 TXN = ("txn", [7, [["r", 0, None], ["append", 0, 1]]])
 
 
 class RejectedError(Exception):
     pass
-
-
-def make_worker(
-    kind: type[Client],
-    name: str = "register",
-    *,
-    primary: str | None = "n1",
-    leaderless: bool = False,
-    number: int = 0,
-    **settings: Any,
-) -> Worker:
-    options = WorkloadOptions(nodes=NODES, concurrency=3)
-    workload = load("harness.workloads", name)(options)
-    database = SimpleNamespace(
-        clients={name: kind},
-        options=TargetOptions(),
-        features=Features(),
-        leaders_error="",
-        env=SimpleNamespace(nodes=NODES, address=lambda node, seen_from: (node, 1)),
-        topology=lambda: Topology((Shard(nodes=NODES, primary=primary),)),
-    )
-    return Worker(
-        database,
-        workload,
-        WorkerOptions(
-            host="c1",
-            timeout_s=1.0,
-            keys_of=workload.keys_of,
-            number=number,
-            leaderless=leaderless,
-            **settings,
-        ),
-    )
-
-
-def perform(worker: Worker, *calls: tuple[str, Any]) -> list[Op]:
-    async def main() -> list[Op]:
-        done = [await worker.invoke(Op(0, 0, "invoke", 0, f, value)) for f, value in calls]
-        await worker.close()
-        return done
-
-    return world().run(main())
 
 
 def make_client_class(invoke: Callable[[Op], Awaitable[Any]]) -> type[Client]:

@@ -74,6 +74,7 @@ READERS_OF_SIMULATED = {
     "harness/redis/differential/workload.py": "refuses the workload",
     "harness/running/building/follow_ups.py": "suggests commands, and changes nothing in the run",
     "harness/running/context.py": "virtual time has no scheduling delay to measure",
+    "harness/running/execution/consent.py": "simulated servers always start empty",
     "harness/running/execution/driving.py": "waiting for a dead database costs no real time",
     "harness/running/execution/primaries.py": "endless polling would keep a stuck simulation alive",
     "harness/running/execution/record.py": "converts the times in the servers' logs",

@@ -20,8 +20,8 @@ from harness.redis.resp import decode
 from harness.verdicts import UNKNOWN
 from targets.engine.models.recorded import RecordedCommands
 from tests.redis.application.checking.failover_recording import NEW, OLD
+from tests.redis.application.checking.symptoms.queue_program import COMMANDS, Program
 from tests.redis.application.checking.symptoms.scenario import final_read
-from tests.redis.application.checking.symptoms.test_item_account import COMMANDS, Program
 
 CONCERN = {"write_concern": "wait=2"}
 
