@@ -4,8 +4,9 @@
     python benchmarks/startup.py OTHER/.venv/bin/harness --only build --source OTHER --rounds 1
 
 The installations alternate. Each figure is the median CPU time of a command with all its child
-processes. An unmeasured first round fills the bytecode caches. `--source` adds a build of both
-source trees from scratch, which takes minutes and needs cmake and nanobind.
+processes. An unmeasured first round fills the bytecode caches. `markers` is a pytest session
+of twenty short simulated runs, and needs pytest in both installations. `--source` adds a build of
+both source trees from scratch, which takes minutes and needs cmake and nanobind.
 """
 
 from __future__ import annotations
@@ -34,6 +35,21 @@ COMMANDS = (
     "list",
     "run --target memorydb --time-limit 2 --seed 1",
 )
+MARKERS = """
+import pytest
+
+RUNS = [
+    pytest.mark.harness(
+        target="memorydb", workload=workload, nemesis="partition", env="simulated",
+        time_limit=4, rate=100, seed=seed, allow_unknown=True,
+    )
+    for workload in ("register", "set")
+    for seed in range(10)
+]
+
+@pytest.mark.parametrize("run", [pytest.param(None, marks=each) for each in RUNS])
+def test_run(run): ...
+"""
 
 
 def write_histories(folder: Path) -> None:
@@ -90,11 +106,14 @@ def main() -> None:
     with tempfile.TemporaryDirectory() as temporary:
         folder = Path(temporary)
         write_histories(folder)
-        for command in (each for each in COMMANDS if given.only in each):
-            measures = [partial(cpu_seconds, [each, *command.split()], folder) for each in programs]
+        (folder / "test_markers.py").write_text(MARKERS)
+        commands = {name: [[each, *name.split()] for each in programs] for name in COMMANDS}
+        commands["markers"] = [[each.with_name("pytest"), "test_markers.py"] for each in programs]
+        for name in (each for each in commands if given.only in each):
+            measures = [partial(cpu_seconds, each, folder) for each in commands[name]]
             for measure in measures:
                 measure()
-            compare(command, measures, given.rounds)
+            compare(name, measures, given.rounds)
     if given.source is not None and given.only in "build":
         sources = Path(__file__).resolve().parents[1], given.source.absolute()
         compare("build", [partial(build_seconds, each) for each in sources], given.rounds)

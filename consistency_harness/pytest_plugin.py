@@ -30,6 +30,7 @@ import pytest
 
 if TYPE_CHECKING:
     from harness.testing.database import Database
+    from harness.testing.warm_process import WarmProcess
 
 MARKER = "harness"
 TARGET_MARKER = "harness_target"
@@ -48,6 +49,7 @@ REGENERATE = (
 )
 # The running databases of the module and session fixtures, by the fixture's name.
 SHARED_DATABASES: pytest.StashKey[dict[str, Database]] = pytest.StashKey()
+WARM_PROCESS: pytest.StashKey[WarmProcess] = pytest.StashKey()
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
@@ -121,17 +123,10 @@ def _run_harness(item: pytest.Item, options: Mapping[str, Any]) -> str:
         env["HARNESS_PASSWORD"] = str(options.pop("password"))
     as_json = json.dumps(options, default=lambda v: dict(v) if isinstance(v, Mapping) else str(v))
     args = search_path.python_command("harness.testing.marker", as_json, "--results", str(results))
-    # The marker module replaces itself with `harness run`, which inherits the lifeline.
-    with _load_harness_module("lifeline.py").Lifeline() as lifeline:
-        process = subprocess.run(
-            [*args, "--json"],
-            cwd=config.rootpath,
-            capture_output=True,
-            text=True,
-            check=False,
-            env=lifeline.environment(env),
-            pass_fds=[lifeline.descriptor],
-        )
+    args.append("--json")
+    is_simulated = options.get("env", options.get("environment")) == "simulated"
+    forked = _run_in_fork(config, args, env) if is_simulated else None
+    process = forked or _run_in_new_process(config, args, env)
     runs: list[Mapping[str, Any]] = [json.loads(line) for line in process.stdout.splitlines()]
     runs = [run for run in runs if "report" in run]  # only a run with a report has a verdict
     for run in runs:
@@ -150,7 +145,7 @@ def _run_harness(item: pytest.Item, options: Mapping[str, Any]) -> str:
                 run,
                 regression,
                 has_changed=has_changed,
-                is_simulated=options.get("env", options.get("environment")) == "simulated",
+                is_simulated=is_simulated,
                 allow_unknown=bool(options.get("allow_unknown")),
             )
             for run in runs
@@ -164,6 +159,39 @@ def _run_harness(item: pytest.Item, options: Mapping[str, Any]) -> str:
         "\n\n".join(failures) or process.stderr.strip() or "`harness run` failed without any output"
     )
     pytest.fail(why, pytrace=False)
+
+
+def _run_in_fork(
+    config: pytest.Config, args: list[str], env: Mapping[str, str]
+) -> subprocess.CompletedProcess[str] | None:
+    """Run a command in a fork of this pytest process's warm process; None if that is impossible."""
+    warm = _load_harness_module("testing/warm_process.py")
+    if not warm.can_fork():
+        return None
+    if WARM_PROCESS not in config.stash:
+        search_path = _load_harness_module("inputs/search_path.py")
+        command = search_path.python_command("harness.testing.warm_server")
+        config.stash[WARM_PROCESS] = warm.WarmProcess(command)
+        config.add_cleanup(config.stash[WARM_PROCESS].close)
+    requests = config.stash[WARM_PROCESS].connect(env)
+    process: subprocess.CompletedProcess[str] | None
+    process = warm.run_forked(requests, args, config.rootpath, env)
+    return process
+
+
+def _run_in_new_process(
+    config: pytest.Config, args: list[str], env: Mapping[str, str]
+) -> subprocess.CompletedProcess[str]:
+    with _load_harness_module("lifeline.py").Lifeline() as lifeline:
+        return subprocess.run(
+            args,
+            cwd=config.rootpath,
+            capture_output=True,
+            text=True,
+            check=False,
+            env=lifeline.environment(env),
+            pass_fds=[lifeline.descriptor],
+        )
 
 
 def _original_binary(folder: Path, run: str, binary: object) -> object:

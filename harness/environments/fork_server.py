@@ -26,7 +26,7 @@ import signal
 import socket
 import subprocess
 import sys
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
@@ -109,7 +109,8 @@ class ForkServer:
         with contextlib.ExitStack() as on_error:
             on_error.enter_context(replies).setblocking(False)
             with server_end, contextlib.suppress(ConnectionError):
-                socket.send_fds(self._requests, [request.encode()], [server_end.fileno(), log])
+                descriptors = [server_end.fileno(), log, log]
+                socket.send_fds(self._requests, [request.encode()], descriptors)
             reply = await _receive(replies)
             if not reply.isdigit():
                 raise ChildProcessError(0, f"the fork server failed; see {self._log}")
@@ -141,8 +142,12 @@ async def _receive(replies: socket.socket) -> bytes:
 # --- the fork server's process
 
 
-def _serve(requests: socket.socket) -> list[str]:
-    """Fork a process for each request. Returns only in a child, with its module and arguments."""
+def serve(requests: socket.socket) -> dict[str, Any]:
+    """Fork a process for each request. Returns only in a child, with its request.
+
+    A request's descriptors are the socket for replies, standard output, standard error and,
+    optionally, standard input.
+    """
     server_pid = os.getpid()
     children: dict[int, socket.socket] = {}  # the socket for replies, by pid
     child_exited, wakeup = _socket_pair()
@@ -159,19 +164,20 @@ def _serve(requests: socket.socket) -> list[str]:
             _report_exits(children)
         if requests not in ready:
             continue
-        request, descriptors, _, _ = socket.recv_fds(requests, MAX_REQUEST_BYTES, 2)
+        request, descriptors, _, _ = socket.recv_fds(requests, MAX_REQUEST_BYTES, 4)
         if not request:
             sys.exit()
-        replies, log = socket.socket(fileno=descriptors[0]), descriptors[1]
+        replies, streams = socket.socket(fileno=descriptors[0]), descriptors[1:]
         if pid := os.fork():
             children[pid] = replies
-            os.close(log)
+            for stream in streams:
+                os.close(stream)
             continue
         signal.signal(signal.SIGCHLD, signal.SIG_DFL)
         signal.set_wakeup_fd(-1)
         for inherited in (requests, child_exited, wakeup, *children.values()):
             inherited.close()
-        return _enter_child(json.loads(request), server_pid, replies, log)
+        return _enter_child(json.loads(request), server_pid, replies, streams)
 
 
 def _report_exits(children: dict[int, socket.socket]) -> None:
@@ -183,34 +189,39 @@ def _report_exits(children: dict[int, socket.socket]) -> None:
 
 
 def _enter_child(
-    request: dict[str, Any], server_pid: int, replies: socket.socket, log: int
-) -> list[str]:
-    """Give a forked process the state of an executed one, and return its module and arguments."""
+    request: dict[str, Any], server_pid: int, replies: socket.socket, streams: Sequence[int]
+) -> dict[str, Any]:
+    """Give a forked process the state of an executed one, and return its request."""
     os.setsid()
-    prepare_child(server_pid, request["marker"])()
+    prepare_child(server_pid, request.get("marker"))()
     os.chdir(request["folder"])
     with contextlib.suppress(OSError):  # the name that `top` and `ps -e` show
         Path("/proc/self/comm").write_text(request["name"], encoding="utf-8")
     with replies:
         replies.send(b"%d" % os.getpid())
-    for output in (sys.stdout, sys.stderr):
-        os.dup2(log, output.fileno())
-    os.close(log)
-    return list(request["argv"])
+    for stream, standard in zip(streams, (1, 2, 0), strict=False):
+        os.dup2(stream, standard)
+        os.close(stream)
+    return request
 
 
-def main() -> None:
+def warm_up(modules: Iterable[str]) -> socket.socket:
+    """Import modules for all forks, and return the socket for requests, which was stdin."""
     requests = socket.socket(fileno=os.dup(0))
     with Path(os.devnull).open("rb") as empty:
         os.dup2(empty.fileno(), 0)
     gc.disable()  # imports create many objects, but almost no garbage
-    for module in sys.argv[1:]:
+    for module in modules:
         # A module may be optional. If a child needs it, the error appears in the child's log.
         with contextlib.suppress(ImportError):
             importlib.import_module(module)
     gc.freeze()  # a collection in a child would otherwise copy the shared memory pages
     gc.enable()
-    sys.argv = _serve(requests)
+    return requests
+
+
+def main() -> None:
+    sys.argv = serve(warm_up(sys.argv[1:]))["argv"]
     runpy.run_module(sys.argv[0], run_name="__main__", alter_sys=True)
 
 

@@ -71,15 +71,16 @@ def set_marker(marker: int) -> None:
             resource.setrlimit(RLIMIT_LOCKS, (marker, resource.getrlimit(RLIMIT_LOCKS)[1]))
 
 
-def prepare_child(parent: int, marker: int) -> Callable[[], None]:
+def prepare_child(parent: int, marker: int | None) -> Callable[[], None]:
     """Return the function that a child process runs between fork and exec.
 
-    The function sets RLIMIT_LOCKS to `marker`, by which `ProcessTree` recognizes descendants. It
-    also asks Linux to kill the child when `parent` exits, and exits if `parent` already has.
+    The function sets RLIMIT_LOCKS to any `marker`, by which `ProcessTree` recognizes descendants.
+    It also asks Linux to kill the child when `parent` exits, and exits if `parent` already has.
     """
 
     def prepare() -> None:
-        set_marker(marker)
+        if marker is not None:
+            set_marker(marker)
         if sys.platform == "linux":
             ctypes.CDLL(None).prctl(_PR_SET_PDEATHSIG, signal.SIGKILL)
             if os.getppid() != parent:

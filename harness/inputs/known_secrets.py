@@ -36,7 +36,7 @@ _ORDINARY_TEXT: Final = r"(?=.{0,15}$)(?:[A-Z]?[a-z_. -]+|sentinel\d+|[A-Z_]+|[^
 _NAME: Final = r"[A-Za-z_. -]+\d*"  # such as `shop2024`
 _MIN_DIFFERENT_CHARS: Final = 4  # a dummy such as `xxxxxxxx` also occurs as padding
 _CHUNK_BYTES: Final = 1 << 20
-_DIGEST_KEY: Final = os.urandom(16)
+_DIGEST_KEY: Final = bytearray(os.urandom(16))
 
 _learned: set[str] = set()
 _folders: set[str] = set()
@@ -87,6 +87,7 @@ def keep_usable(folder: Path) -> None:
 
 def forget() -> None:
     """Forget what was learned, as if the process had just started."""
+    _DIGEST_KEY[:] = os.urandom(len(_DIGEST_KEY))
     _learned.clear()
     _folders.clear()
     _text_by_digest.clear()

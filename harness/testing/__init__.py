@@ -8,5 +8,6 @@ The database runs in a separate process, `daemon`, which serves the requests of 
 - `harness up`, `fault`, `heal` and `down`, which find the daemon through its `state_file`.
 
 `options` and `fault_syntax` parse the user's description of a database and of a fault. `marker`
-starts the run that a pytest marker describes.
+starts the run that a pytest marker describes. For a simulated run, `warm_process` executes it in a
+fork of `warm_server`.
 """

@@ -6,11 +6,10 @@ The pytest plugin cannot convert them itself, because a user's module may shadow
 from __future__ import annotations
 
 import json
-import os
+import runpy
 import sys
 
 from harness.errors import UsageError
-from harness.inputs.search_path import python_command
 from harness.testing.options import arguments_from_options
 
 if __name__ == "__main__":
@@ -18,4 +17,5 @@ if __name__ == "__main__":
         arguments = arguments_from_options(json.loads(sys.argv[1]))
     except UsageError as e:
         sys.exit(f"harness: {e}")
-    os.execv(sys.executable, python_command("harness", "run", *sys.argv[2:], *arguments))
+    sys.argv[1:] = ["run", *sys.argv[2:], *arguments]
+    runpy.run_module("harness", run_name="__main__", alter_sys=True)
