@@ -18,6 +18,7 @@ from tests.conftest import ROOT, require_server_binary, skip_unless_available
 from tests.repository.pages import blocks
 from tests.support.command_lines import resolve_command_line
 from tests.support.fault_plans import plan_file
+from tests.support.runs.warm import run_warm
 from tests.support.verdicts import assert_valid_unless_overloaded
 
 DEBIAN_PATH = f"/usr/bin:{os.environ['PATH']}"  # client libraries are installed for that Python
@@ -55,7 +56,7 @@ def commands(examples):
 
 def run(folder, command):
     argv = [sys.executable, "-m", *shlex.split(command), "--seed", "1", "--results", folder]
-    return subprocess.run(argv, cwd=ROOT, capture_output=True, text=True, check=False)
+    return run_warm(argv, cwd=ROOT)
 
 
 def assert_verdict(folder, command, verdict, violation=None):
@@ -111,7 +112,7 @@ def compare_designs(folder, seed):
     """Return the output of the README's comparison, and its pairs of ranked variants."""
     argv = [sys.executable, "-m", "harness", "matrix", "examples/designs.toml", "--runs", "20"]
     argv += ["--seed", str(seed), "--results", folder]
-    output = subprocess.run(argv, cwd=ROOT, capture_output=True, text=True, check=False).stdout
+    output = run_warm(argv, cwd=ROOT).stdout
     (file,) = folder.glob("matrix/2*/comparison.json")
     return output, {
         (scenario["title"], figure, ahead, behind)

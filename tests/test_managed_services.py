@@ -5,7 +5,6 @@ from __future__ import annotations
 import json
 import os
 import re
-import subprocess
 import sys
 from collections.abc import Collection
 from dataclasses import dataclass
@@ -19,6 +18,7 @@ from tests.repository.pages import blocks
 from tests.support.exploration import soak
 from tests.support.managed.service import REFUSAL, Failover, Service, managed_service
 from tests.support.runs.command_line import HARNESS
+from tests.support.runs.warm import run_warm
 
 pytestmark = pytest.mark.real
 
@@ -82,15 +82,11 @@ def run_guide(
                 if kind not in ("memorydb", "cluster"):
                     text = text.replace('target = "cluster"', 'target = "redis"')
                 (folder / name).write_text(text)
-        done = subprocess.run(
+        done = run_warm(
             [*program, "run", *arguments.split(), *SHORT_RUN],
             cwd=folder,
-            text=True,
             env=os.environ | service.variables,
-            stdin=subprocess.DEVNULL,
-            stdout=subprocess.PIPE,
-            stderr=subprocess.STDOUT,
-            check=False,
+            merge_stderr=True,
         )
         print(done.stdout)
     files = [path.read_bytes() for path in (folder / "results").rglob("*") if path.is_file()]

@@ -5,7 +5,6 @@ from __future__ import annotations
 import contextlib
 import json
 import shlex
-import subprocess
 import sys
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
@@ -27,6 +26,7 @@ from tests.conftest import require_server_binary
 from tests.support.exploration import soak
 from tests.support.external_servers import send_command
 from tests.support.live_redis import redis_server
+from tests.support.runs.warm import run_warm
 
 WORKS = "works"
 STORED = "works on a run that was made with the option, and refuses the option itself"
@@ -270,7 +270,7 @@ def test_matrix_uses_the_selected_system(option: str, system: System, harness: H
 def test_up_uses_the_selected_system(option: str, system: System, harness: Harness) -> None:
     # `up` needs its own process, because it exits and leaves the database running.
     up = [sys.executable, "-m", "harness", "up", *system.arguments, "--json"]
-    started = subprocess.run(up, capture_output=True, text=True, check=False)
+    started = run_warm(up)
     assert started.returncode == 0, started.stderr
     try:
         variables = json.loads(started.stdout)["variables"]

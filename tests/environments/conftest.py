@@ -6,7 +6,6 @@ import contextlib
 import io
 import json
 import os
-import subprocess
 import sys
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field
@@ -27,6 +26,7 @@ from tests.support.environments.deployments import deployment as deployment
 from tests.support.environments.replicated_redis import servers as servers
 from tests.support.environments.ssh_services import services as services
 from tests.support.kubernetes.cluster import Cluster, Namespace, kubernetes_cluster
+from tests.support.runs.warm import run_warm
 
 SHORT_WAITS = "-P", str(Path(__file__).with_name("short_waits.py"))
 # For containers whose servers are known to be ready. The harness would wait 25 s for a server in
@@ -86,15 +86,7 @@ def harness(
     argv = [*prefix, sys.executable, *program, command, *options]
     if command == "run":
         argv += ["--results", str(folder)]
-    done = subprocess.run(
-        argv,
-        capture_output=True,
-        text=True,
-        cwd=folder,
-        env={**os.environ, **(env or {})},
-        check=False,
-        timeout=timeout,
-    )
+    done = run_warm(argv, cwd=folder, env={**os.environ, **(env or {})}, timeout=timeout)
     return _with_results(folder, RunResult(done.returncode, done.stdout, done.stderr))
 
 

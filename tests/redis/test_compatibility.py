@@ -6,7 +6,6 @@ import asyncio
 import importlib.util
 import os
 import shutil
-import subprocess
 import sys
 from collections.abc import Iterator
 from pathlib import Path
@@ -36,6 +35,7 @@ from tests.support.exploration import random_for, seeds, soak
 from tests.support.external_servers import addresses, send_command
 from tests.support.live_redis import redis_server
 from tests.support.partial_server import CLOSE, UNKNOWN, partial_server
+from tests.support.runs.warm import run_warm
 from tests.support.scripted_runs import fault, simulate
 from tests.support.workers import redis_worker
 
@@ -281,7 +281,8 @@ def test_dialogues_run_without_a_leader(tmp_path: Path, port: int) -> None:
     )
     options = ["--workload", "dialogues", "--time-limit", "3", "--results", tmp_path]
     options += ["--without", overwriting]
-    subprocess.run([sys.executable, "-m", "harness", "run", file, *options], check=True)
+    done = run_warm([sys.executable, "-m", "harness", "run", file, *options])
+    assert done.returncode == 0, done.stdout + done.stderr
 
 
 @pytest.mark.real
@@ -439,12 +440,9 @@ def test_example_is_valid_until_it_loses_data(
         kill = {"at_s": 1.5, "until_s": 1.7, "fault": "kill", "arguments": {"victim": victim}}
         options = plan_options(tmp_path, [kill], 2)
     file = EXAMPLES / f"{name}.toml"
-    done = subprocess.run(
+    done = run_warm(
         [sys.executable, whole_plan.__file__, "run", file, "--results", tmp_path, *options],
         env={**os.environ, "PATH": path},
-        capture_output=True,
-        text=True,
-        check=False,
     )
     assert done.returncode == (1 if victim else 0), done.stdout + done.stderr
     if victim:

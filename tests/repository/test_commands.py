@@ -46,6 +46,7 @@ from tests.support.daemon import Daemon
 from tests.support.exploration import soak
 from tests.support.external_servers import addresses, cluster, send_command, sentinels
 from tests.support.live_redis import redis_server
+from tests.support.runs import warm
 
 EXIT_CODES = {"valid": 0, "invalid": 1, "unknown": 2}
 WITH_VERDICT = (
@@ -190,6 +191,7 @@ class PageRunner:
             "XDG_STATE_HOME": str(folder / "state"),
             "XDG_CACHE_HOME": str(folder / "cache"),
         }
+        function, descriptors = warm.shell_function()
         self._bash = stack.enter_context(
             subprocess.Popen(
                 ["bash", "--norc"],
@@ -198,8 +200,10 @@ class PageRunner:
                 text=True,
                 cwd=self.folder,
                 env=self._env,
+                pass_fds=descriptors,
             )
         )
+        print(function, file=self._bash.stdin)
         stack.callback(self._kill_after_failure)
         self.finished = False
 

@@ -8,7 +8,7 @@ which it works. A process that outlives its parent is not counted.
 import contextlib
 import os
 import resource
-from collections import Counter, defaultdict
+from collections import Counter
 
 import pytest
 
@@ -26,22 +26,28 @@ def cpu_seconds():
 
 def _running_descendants_seconds():
     """Return what `getrusage` omits: the time of children that nobody has waited for yet."""
-    try:
-        os.waitid(os.P_ALL, 0, os.WEXITED | os.WNOHANG | os.WNOWAIT)
-        pids = [name for name in os.listdir("/proc") if name.isdigit()]
-    except ChildProcessError, FileNotFoundError, AttributeError:  # no children, or not Linux
-        return 0.0
-    children, ticks = defaultdict(list), {}
-    for pid in pids:
-        with contextlib.suppress(OSError, IndexError), open(f"/proc/{pid}/stat", "rb") as file:
+    ticks, descendants = 0, _children("self")
+    for pid in descendants:
+        with contextlib.suppress(OSError), open(f"/proc/{pid}/stat", "rb") as file:
             # The fields after the program's name; see proc(5).
             fields = file.read().rpartition(b")")[2].split()
-            children[int(fields[1])].append(int(pid))
-            ticks[int(pid)] = sum(map(int, fields[11:15]))  # utime, stime, cutime and cstime
-    descendants = list(children[os.getpid()])
-    for pid in descendants:
-        descendants += children[pid]
-    return sum(ticks[pid] for pid in descendants) / TICKS_PER_SECOND
+            ticks += sum(map(int, fields[11:15]))  # utime, stime, cutime and cstime
+        descendants += _children(pid)
+    return ticks / TICKS_PER_SECOND
+
+
+def _children(pid):
+    """Return the pids of a process's children; none if it has exited, or except on Linux."""
+    threads, found = [], []
+    with contextlib.suppress(OSError):
+        threads = os.listdir(f"/proc/{pid}/task")
+    for thread in threads:
+        with (
+            contextlib.suppress(OSError),
+            open(f"/proc/{pid}/task/{thread}/children", "rb") as file,
+        ):
+            found += map(int, file.read().split())
+    return found
 
 
 @pytest.hookimpl(tryfirst=True)

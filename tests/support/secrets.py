@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import os
 import string
-import subprocess
 import sys
 from pathlib import Path
+
+from tests.support.runs.warm import run_warm
 
 CANARY = "Zq7Canary"  # the start of every secret, so that a shortened secret is found too
 
@@ -35,14 +36,7 @@ def tokens(rng) -> list[str]:
 def harness(folder, *args, **variables):
     """Run the command in `folder`, and store what it prints there."""
     env = os.environ | {"GITHUB_STEP_SUMMARY": str(folder / "job-summary.md")} | variables
-    done = subprocess.run(
-        [sys.executable, "-m", "harness", *map(str, args)],
-        cwd=folder,
-        env=env,
-        capture_output=True,
-        text=True,
-        check=False,
-    )
+    done = run_warm([sys.executable, "-m", "harness", *args], cwd=folder, env=env)
     with (folder / "printed.txt").open("a") as printed:
         printed.write(done.stdout + done.stderr)
     return done

@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import json
-import subprocess
 import sys
 from collections import Counter
 from itertools import product
@@ -23,6 +22,7 @@ from tests.conftest import skip_unless_available
 from tests.environments import whole_plan
 from tests.environments.plans import PRIMARY, partition_arguments, plan_options
 from tests.support.exploration import soak
+from tests.support.runs.warm import run_warm
 
 SAMPLE = {("list-append", "repeatable-read")}
 WAITING = "FROM pg_stat_activity WHERE wait_event = 'SyncRep'"
@@ -38,9 +38,7 @@ def installed():
 
 
 def python(*argv):
-    return subprocess.run(
-        [sys.executable, *map(str, argv)], capture_output=True, text=True, check=False
-    )
+    return run_warm([sys.executable, *argv])
 
 
 def run(folder, plan, limit_s, options):

@@ -12,6 +12,8 @@ from typing import Any
 
 import pytest
 
+from tests.support.runs.warm import run_warm
+
 Harness = Callable[..., subprocess.CompletedProcess[str]]
 
 
@@ -27,9 +29,7 @@ def harness(nothing_left: Path) -> Iterator[Harness]:
 
     def call(*arguments: str) -> subprocess.CompletedProcess[str]:
         command = [sys.executable, "-m", "harness", *arguments]
-        return subprocess.run(
-            command, cwd=folder, env=env, capture_output=True, text=True, check=False, timeout=120
-        )
+        return run_warm(command, cwd=folder, env=env, timeout=120)
 
     yield call
     while any(nothing_left.glob("state/**/*.json")) and call("down").returncode != 254:

@@ -10,6 +10,7 @@ from collections.abc import Mapping
 from pathlib import Path
 
 from tests.support.conditions import PROGRESS
+from tests.support.runs.warm import run_warm
 
 HARNESS = [sys.executable, "-m", "harness"]
 Outcome = tuple[int, str, str]  # exit code, stdout, stderr
@@ -39,9 +40,8 @@ def start_harness(
 
 
 def run_in_subprocess(folder: Path, *args: str, env: Mapping[str, str] | None = None) -> Outcome:
-    process = start_harness(folder, *args, env=env)
-    out, err = process.communicate(timeout=100)
-    return process.returncode, out, without_progress(err)
+    done = run_warm([*HARNESS, *args], cwd=folder, env={**os.environ, **(env or {})}, timeout=100)
+    return done.returncode, done.stdout, without_progress(done.stderr)
 
 
 def without_progress(err: str) -> str:

@@ -3,7 +3,6 @@
 import asyncio
 import itertools
 import json
-import subprocess
 import sys
 from unittest.mock import AsyncMock
 
@@ -13,6 +12,7 @@ from harness import CommandResult, EnvironmentFailed
 from tests.conftest import ROOT
 from tests.support.environments.custom_targets import database_of
 from tests.support.exploration import soak
+from tests.support.runs.warm import run_warm
 
 CLUSTER = """
 start = "true {id} {peers}"
@@ -123,7 +123,7 @@ def test_repeated_changes_are_sent_once_and_to_the_leader(tmp_path):
 
 def harness(folder, command, *arguments):
     argv = [sys.executable, "-m", "harness", command, *map(str, arguments), "--results", folder]
-    done = subprocess.run(argv, cwd=ROOT, capture_output=True, text=True, check=False)
+    done = run_warm(argv, cwd=ROOT)
     return done.returncode, done.stdout + done.stderr
 
 
