@@ -46,6 +46,10 @@ CONSTANTS = {
     "only real processes use it": """
         object_store.ABANDONED_AFTER_S object_store.FSYNC_BYTES fast_path.COALESCING_DELAY_S
         fast_path.MAX_NATIVE_REQUEST_BYTES fast_path.MAX_COALESCED_EVENTS
+        appends.FAST_PATH_DELAY_CLIENTS appends.FAST_PATH_FULL_BATCH_CLIENTS
+    """,
+    "a low `heavy-load-record-bytes` selects the same path": """
+        replication.SUSTAINED_BYTES_PER_S replication.SUSTAINED_EXCESS_BYTES
     """,
     "it affects only diagnostics": """
         connections.MAX_LEADERLESS_CHECKS enforcement.MAX_ACL_LOG_ENTRIES

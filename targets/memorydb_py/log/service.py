@@ -334,6 +334,7 @@ class LogService:
                 self._nodes[connection] = True
                 self._applied_positions.record_position(connection, message.n)
             case ReportAtRequest():
+                self.replica.replication.reset_load()
                 for other in self._nodes:
                     if other is not connection and other in self._feeds:
                         other.send(message)

@@ -12,6 +12,9 @@ A batch costs the three AZs about a millisecond of CPU time regardless of its co
 clients each wait for one write, a batch briefly waits for three quarters of them, like PostgreSQL's
 `commit_delay` and `commit_siblings`. The delay counts clients rather than writes, so a few clients
 never incur it, however long their pipelines are.
+
+On the native fast path, executing a write costs far less than its batch. The delay therefore starts
+at fewer clients, and the batch waits for all of them unless they are very many.
 """
 
 from __future__ import annotations
@@ -33,6 +36,9 @@ from targets.memorydb_py.thresholds import DEFAULTS, Thresholds
 BATCH_DELAY_S = 0.001  # how long new entries accumulate while a batch is in flight
 # The longest that a batch waits for more clients: for each expected client, and in total.
 COMMIT_DELAY_PER_CLIENT_NS, MAX_COMMIT_DELAY_NS = 160_000, 10_000_000
+# On the native fast path: the waiting clients at which a batch is delayed, and up to which it waits
+# for all of them. With more clients, it pays to execute some writes while the others commit.
+FAST_PATH_DELAY_CLIENTS, FAST_PATH_FULL_BATCH_CLIENTS = 4, 64
 ENTRY_OVERHEAD_BYTES = 100  # the log's overhead per entry, counted as bytes in flight
 
 
@@ -117,6 +123,7 @@ class AppendPipeline:
         self._peak_waiters = 0  # recent peak of concurrently waiting clients
         # The number of clients with a write in the unsent batch, and when the first of them wrote.
         self._batch_clients = self._batch_started_ns = 0
+        self._is_fast_path = False  # whether the latest of them used the native fast path
         self._writer_positions: deque[int] = deque()  # the entry that each writer waits for
         self._sent_bytes = 0  # bytes that are sent but not yet committed
         self._batches_in_flight = 0  # batches in flight
@@ -220,7 +227,7 @@ class AppendPipeline:
         while positions and positions[0] <= committed:
             positions.popleft()
         positions.append(self._progress.n)
-        self._add_clients_to_batch(1, len(positions))
+        self._add_clients_to_batch(1, len(positions), is_fast_path=False)
 
     def record_waiting_clients(self, clients: int, waiting: int) -> None:
         """Count the native fast path's clients, to decide whether a batch waits for more.
@@ -229,12 +236,13 @@ class AppendPipeline:
             clients: How many clients have just sent one command each.
             waiting: How many clients are waiting for a reply in total.
         """
-        self._add_clients_to_batch(clients, waiting)
-        if self.has_many_waiters:
+        self._add_clients_to_batch(clients, waiting, is_fast_path=True)
+        if self._expected_clients():
             self.send_batch()
 
-    def _add_clients_to_batch(self, clients: int, waiting: int) -> None:
+    def _add_clients_to_batch(self, clients: int, waiting: int, *, is_fast_path: bool) -> None:
         if self._unsent:
+            self._is_fast_path = is_fast_path
             if not self._batch_clients:
                 self._batch_started_ns = self._host.lease_ns()
             self._batch_clients += clients
@@ -243,21 +251,25 @@ class AppendPipeline:
 
     @property
     def has_many_waiters(self) -> bool:
-        """Whether so many clients are waiting that a batch is delayed to collect more writes."""
+        """Whether so many clients are waiting that a batch is delayed on either path."""
         return self._peak_waiters >= self._thresholds.commit_delay_clients
 
     @property
     def is_collecting_writes(self) -> bool:
-        """Whether an unsent batch is waiting for the writes of more clients."""
+        """Whether an unsent batch is waiting for the writes of many more clients."""
         return bool(self._unsent) and self.has_many_waiters
 
+    def _expected_clients(self) -> int:
+        """Return for how many of the usual writers a batch waits; 0 if they are too few."""
+        peak = self._peak_waiters
+        three_quarters = peak - peak // 4
+        if self._is_fast_path and peak >= FAST_PATH_DELAY_CLIENTS:
+            return max(three_quarters, min(peak, FAST_PATH_FULL_BATCH_CLIENTS))
+        return three_quarters if self.has_many_waiters else 0
+
     def _remaining_commit_delay_ns(self) -> int:
-        """Return how much longer the batch may wait for three quarters of the usual writers."""
-        if (
-            not self.has_many_waiters
-            or not 0 < 4 * self._batch_clients < 3 * self._peak_waiters
-            or self.is_full
-        ):
+        """Return how much longer the batch may wait for the expected clients."""
+        if not 0 < self._batch_clients < self._expected_clients() or self.is_full:
             return 0
         limit_ns = min(self._peak_waiters * COMMIT_DELAY_PER_CLIENT_NS, MAX_COMMIT_DELAY_NS)
         remaining_ns = max(0, self._batch_started_ns + limit_ns - self._host.lease_ns())

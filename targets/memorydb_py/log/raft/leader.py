@@ -111,6 +111,7 @@ class Leader:
         replication.is_busy = len(payload) > self._store.thresholds.large_record_bytes
         if replication.is_busy:
             replication.broadcast()  # extends the followers' election timeout before the slow write
+        replication.measure_load(record)
         # Under load, the record is sent first, so that a follower writes it in parallel.
         # If the local write fails, this AZ steps down, so no other record gets this index and term.
         sends_first = replication.indicates_heavy_load(record)

@@ -9,6 +9,9 @@ receives each record immediately. The other follower receives several records to
 it one wake-up and one fsync, as in thrifty Paxos (Moraru et al., SOSP 2013). If the slower follower
 acknowledges the newest record first, the two swap roles. If a commit takes much longer than usual,
 the fastest follower may have failed, so the other follower receives the record too.
+
+The load is heavy if a record is as large as a batch of many writes, or if smaller records keep
+arriving at a high rate.
 """
 
 from __future__ import annotations
@@ -26,6 +29,8 @@ from targets.memorydb_py.thresholds import DEFAULTS
 COMMIT_PIGGYBACK_DELAY_S = 0.001  # how long a new commit index waits to piggyback on a record
 HEAVY_LOAD_DELAY_S = 0.008  # the same delay under heavy write load
 MAX_SINGLE_FOLLOWER_S = 0.03  # how long only the fastest follower gets records under load
+# Small records are a heavy load once they have exceeded this rate by this many bytes.
+SUSTAINED_BYTES_PER_S, SUSTAINED_EXCESS_BYTES = 256 << 10, 32 << 10
 UNKNOWN_INCARNATION = -1  # a follower's store id until it first replies to this leader
 
 
@@ -89,6 +94,7 @@ class Replication:
         self._first_withheld = 0  # the first record sent only to the fastest follower, or 0
         self._record_sent_at = 0.0  # the loop time at which the newest record was first sent
         self._commit_latency_s = 0.0  # a moving average, under heavy load
+        self._excess_bytes = 0.0  # a leaky bucket that drains at `SUSTAINED_BYTES_PER_S`
 
     def reset_progress(self) -> None:
         """Reset the followers' progress at the start of a term as leader."""
@@ -103,10 +109,28 @@ class Replication:
         for other in self._others:
             self.send_append(other, newest=newest)
 
+    def measure_load(self, record: Record) -> None:
+        """Add a new record to the load, before it is replicated."""
+        drained = (self._loop.time() - self._record_sent_at) * SUSTAINED_BYTES_PER_S
+        excess, size = max(0.0, self._excess_bytes - drained), len(record.payload)
+        if size < self._thresholds.heavy_load_record_bytes and excess < 2 * SUSTAINED_EXCESS_BYTES:
+            excess += size
+        self._excess_bytes = excess
+
+    def reset_load(self) -> None:
+        """Stop treating small records as a heavy load, because a client waits for the replicas."""
+        self._excess_bytes = 0.0
+
     def indicates_heavy_load(self, record: Record) -> bool:
-        """Return whether a record has the size of a batch of many ordinary writes."""
-        limits = self._thresholds
-        return limits.heavy_load_record_bytes <= len(record.payload) <= limits.large_record_bytes
+        """Return whether a record is part of a heavy load of ordinary writes."""
+        size = len(record.payload)
+        return size <= self._thresholds.large_record_bytes and self._is_heavy_load(size)
+
+    def _is_heavy_load(self, record_bytes: int) -> bool:
+        return (
+            record_bytes >= self._thresholds.heavy_load_record_bytes
+            or self._excess_bytes >= SUSTAINED_EXCESS_BYTES
+        )
 
     def replicate_new_record(self, record: Record) -> None:
         """Send a new record to all followers, or under heavy load to the fastest one first.
@@ -133,9 +157,7 @@ class Replication:
     def schedule_commit_broadcast(self) -> None:
         """Send the new commit index after a short delay, unless an append carries it sooner."""
         commit = self._commit.index
-        heavy_load = (
-            len(self._store.read_record(commit).payload) >= self._thresholds.heavy_load_record_bytes
-        )
+        heavy_load = self._is_heavy_load(len(self._store.read_record(commit).payload))
         # No commit depends on the slower follower any more, so the delay starts again. With a slow
         # disk it would otherwise end before the next record, and that follower would sync each one.
         if heavy_load and commit == self._store.index.last:

@@ -9,6 +9,7 @@ from collections import Counter
 
 import pytest
 
+from harness.points import collect_marks
 from harness.simulation.link import Delays
 from targets.memorydb_py.log.store import Store
 from targets.memorydb_py.thresholds import DEFAULTS
@@ -19,6 +20,8 @@ pytestmark = pytest.mark.system
 
 STEADY_DELAYS = Delays(low_ns=100_000, high_ns=200_000, slow_per_1024=0)
 LARGE_PAYLOAD = b"x" * DEFAULTS.heavy_load_record_bytes
+MEDIUM_PAYLOAD = LARGE_PAYLOAD[:3000]  # a heavy load only after about 15 appends
+WITHHELD = "a record went to one other AZ alone at first"
 
 
 async def measure_appends(logs, last, count, payload=LARGE_PAYLOAD):
@@ -38,8 +41,8 @@ def followers(logs):
 
 @pytest.mark.parametrize(
     ("payload", "fewest", "most"),
-    [(LARGE_PAYLOAD, 100, 150), (b"x", 200, 200)],
-    ids=["many write", "few write"],
+    [(LARGE_PAYLOAD, 100, 150), (MEDIUM_PAYLOAD, 110, 160), (b"x", 200, 200)],
+    ids=["many write", "some keep writing", "few write"],
 )
 def test_followers_receive_all_records_and_one_follower_receives_batches_under_load(
     payload, fewest, most, monkeypatch
@@ -59,6 +62,24 @@ def test_followers_receive_all_records_and_one_follower_receives_batches_under_l
         await asyncio.sleep(0.008)
         assert records == dict.fromkeys(AZS, 100)
         assert fewest <= sum(writes[az] for az in followers(logs)) <= most
+
+    Logs(1, delays=STEADY_DELAYS).run(scenario)
+
+
+@pytest.mark.parametrize("reason", ["pauses", "WAIT"])
+def test_no_follower_lags_behind_medium_records_with(reason):
+    async def scenario(logs):
+        last = await become_log_writer(logs.clients["u1"])
+        with collect_marks() as marks:
+            for _ in range(40):
+                last = await append_one_entry(logs, last, MEDIUM_PAYLOAD)
+                if reason == "WAIT":
+                    logs.clients["u1"].report_at(last.n)
+                else:
+                    await asyncio.sleep(0.012)
+            assert WITHHELD not in marks
+            await measure_appends(logs, last, 40, MEDIUM_PAYLOAD)
+            assert WITHHELD in marks
 
     Logs(1, delays=STEADY_DELAYS).run(scenario)
 

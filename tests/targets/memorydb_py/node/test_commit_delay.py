@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import asyncio
 import random
+from unittest.mock import Mock
 
 import pytest
 
 from harness.simulation.link import Delays
-from targets.memorydb_py.node.appends import MAX_COMMIT_DELAY_NS
+from targets.memorydb_py.node.appends import MAX_COMMIT_DELAY_NS, AppendPipeline
+from targets.memorydb_py.node.tracker import LogProgress, Tracker
 from targets.memorydb_py.thresholds import DEFAULTS
 from tests.support.exploration import seeds
 from tests.targets.memorydb_py.shards import NodeConnection, Shards
@@ -65,3 +67,45 @@ def test_few_clients_and_long_pipelines_delay_no_later_write(seed: int) -> None:
         assert await write_latency_ms(shards, connection) < MAX_UNDELAYED_WRITE_MS
 
     Shards(seed, nodes=1, delays=STEADY_DELAYS).run(scenario)
+
+
+class FastPathWriters:
+    """An append pipeline that is called as by the native fast path, with a manual clock."""
+
+    def __init__(self) -> None:
+        self.now_ns, self.log = 0, Mock()
+        host = Mock(lease_ns=lambda: self.now_ns)
+        self.appends = AppendPipeline(host, self.log, LogProgress(), Tracker(), 100, Mock(), Mock())
+
+    def write(self, waiting: int) -> bool:
+        """Write for one of `waiting` clients; return whether a batch was sent without a delay."""
+        before = self.log.append.call_count
+        self.appends.append_effects([(b"SET", b"a", b"1")], [b"a"])
+        self.appends.record_waiting_clients(1, waiting)
+        self.appends.send_batch()  # as the flush timer does
+        return self.log.append.call_count > before
+
+
+@pytest.mark.parametrize(
+    ("clients", "expected"), [(1, 1), (3, 1), (4, 4), (10, 10), (50, 50), (70, 64), (200, 150)]
+)
+def test_fast_path_batch_waits_for_its_usual_writers(clients: int, expected: int) -> None:
+    async def scenario() -> None:
+        writers = FastPathWriters()
+        sent = [writers.write(clients) for _ in range(expected)]
+        assert sent == [False] * (expected - 1) + [True]
+
+    asyncio.run(scenario())
+
+
+def test_last_remaining_fast_path_writer_waits_once() -> None:
+    async def scenario() -> None:
+        writers = FastPathWriters()
+        assert [writers.write(10) for _ in range(10)][-1]
+        assert not writers.write(1)
+        writers.now_ns += MAX_COMMIT_DELAY_NS
+        writers.appends.send_batch()
+        assert writers.log.append.call_count == 2
+        assert writers.write(1)
+
+    asyncio.run(scenario())
