@@ -44,6 +44,8 @@ from typing import NamedTuple
 
 from bug_reports import install
 
+from harness.environments.ports import PortReservations
+
 USERS = 20_000
 PIPELINE_DEPTH = 10
 LARGE_VALUE_BYTES = 1_000_000
@@ -147,8 +149,8 @@ def wait_for_resource_usage(process: subprocess.Popen[bytes]) -> tuple[float, fl
 
 def measure_direct_server_cpu_s(load: Load, folder: Path) -> float:
     """Run the shop workload directly against redis-server; return the server's CPU seconds."""
-    with socket.create_server(("127.0.0.1", 0)) as free:
-        address = free.getsockname()
+    ports = PortReservations()
+    address = "127.0.0.1", ports.take()
     options = ["--bind", address[0], "--port", str(address[1]), "--save", "", "--dir", str(folder)]
     server = subprocess.Popen(["redis-server", *options], stdout=subprocess.PIPE)
     try:
@@ -157,6 +159,7 @@ def measure_direct_server_cpu_s(load: Load, folder: Path) -> float:
         run_shop_workload(address, load)
     finally:
         server.terminate()
+        ports.close()
     return wait_for_resource_usage(server)[0]
 
 

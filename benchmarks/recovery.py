@@ -18,7 +18,8 @@ from pathlib import Path
 
 import redis
 
-from harness.redis.bench.servers import free_ports, is_primary_serving
+from harness.environments.ports import PortReservations
+from harness.redis.bench.servers import is_primary_serving
 
 KEYS = 1_000_000
 TAIL_WRITES = 50_000  # SETs sent after the snapshot, capped at the number of keys.
@@ -30,7 +31,8 @@ class LocalShard:
 
     def __init__(self, where: Path, nodes: int = 1) -> None:
         self._folder = where
-        ports = free_ports(3 + nodes)
+        self._reserved = PortReservations()
+        ports = [self._reserved.take() for _ in range(3 + nodes)]
         azs, self.node = ports[:3], ports[3]
         self.ports = {f"n{i + 1}": port for i, port in enumerate(ports[3:])}
         self._azs = [f"az{i + 1}=127.0.0.1:{port}" for i, port in enumerate(azs)]
@@ -76,6 +78,7 @@ class LocalShard:
     def kill_all(self) -> None:
         for name in self._processes:
             self.kill(name)
+        self._reserved.close()
 
     def output(self, name: str) -> str:
         return (self._folder / f"{name}.log").read_text()

@@ -1,8 +1,8 @@
 """The node of an embedded database: shared processes, output, faults and crashes."""
 
 import asyncio
+import contextlib
 import signal
-import socket
 import sys
 import time
 
@@ -10,6 +10,7 @@ import pytest
 
 from harness import ClientOptions, EnvironmentFailed, ProcessSpec, Spec, UsageError
 from harness.environments import embedded
+from harness.environments.ports import LOOPBACK, PortReservations
 from harness.environments.process_tree import status
 from harness.environments.processes import ProcessManager
 from harness.inputs.description import EMBEDDED_DRIVER
@@ -40,8 +41,8 @@ def test_mistakes_name_the_key(tmp_path, value):
 @pytest.mark.real
 @pytest.mark.parametrize("crashes", [False, True])
 def test_the_driver_shares_the_fate_of_its_node(tmp_path, crashes):
-    with socket.create_server(("127.0.0.1", 0)) as unused:
-        address = unused.getsockname()
+    ports = PortReservations()
+    address = LOOPBACK, ports.take()
     argv = [*embedded.COMMAND, *map(str, address), "1", sys.executable, "-uSc", DRIVER]
     exits = []
     processes = ProcessManager(tmp_path, exits, time.monotonic_ns)
@@ -69,7 +70,8 @@ def test_the_driver_shares_the_fate_of_its_node(tmp_path, crashes):
         finally:
             await asyncio.gather(processes.stop_all(), *(each.stop() for each in clients.values()))
 
-    asyncio.run(main())
+    with contextlib.closing(ports):
+        asyncio.run(main())
     assert exits[0].code == -(signal.SIGABRT if crashes else signal.SIGKILL)
 
 

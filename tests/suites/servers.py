@@ -8,6 +8,7 @@ from pathlib import Path
 
 import redis
 
+from harness.environments.ports import PortReservations
 from harness.redis.bench import servers
 
 # Keep the log in RAM if possible, because a suite waits for each write to become durable.
@@ -27,7 +28,8 @@ def reference_server(options=()):
 @contextlib.contextmanager
 def single_node_cluster(program):
     """Run a Redis or a Valkey in cluster mode; yield its port."""
-    port, bus = servers.free_ports(2)
+    ports = PortReservations()
+    port, bus = ports.take(), ports.take()
     options = {
         "bind": "127.0.0.1",
         "port": port,
@@ -38,7 +40,7 @@ def single_node_cluster(program):
         "enable-debug-command": "yes",
     }
     arguments = [word for name, value in options.items() for word in (f"--{name}", str(value))]
-    with tempfile.TemporaryDirectory() as folder:
+    with contextlib.closing(ports), tempfile.TemporaryDirectory() as folder:
         process = subprocess.Popen(
             [Path(program).absolute(), *arguments], cwd=folder, stdout=subprocess.DEVNULL
         )

@@ -6,7 +6,6 @@ import contextlib
 import os
 import shutil
 import signal
-import socket
 import subprocess
 import time
 from collections.abc import Iterator, Mapping, Sequence
@@ -17,6 +16,7 @@ import redis
 import redis.exceptions as rx
 
 from harness.db import TARGETS
+from harness.environments.ports import PortReservations
 from harness.errors import EnvironmentFailed, UsageError
 from harness.inputs.search_path import python_command
 from harness.lifeline import group_killed_at_exit
@@ -40,6 +40,7 @@ class Server:
     Attributes:
         folder: The folder for the processes' data and logs.
         commands: The command line of each process, by name.
+        ports: Keeps the ports of the processes reserved, also while a process is down.
         azs: For the reference MemoryDB, the `--az` options with the addresses of the log's
             replicas.
         processes: The processes that have been started.
@@ -50,6 +51,7 @@ class Server:
     port: int
     folder: Path
     commands: Mapping[str, Sequence[str]]
+    ports: PortReservations
     azs: Sequence[str] = ()
     processes: list[subprocess.Popen[bytes]] = field(default_factory=list)
 
@@ -100,15 +102,6 @@ def parse_server_names(text: str) -> list[str]:
     return list(dict.fromkeys(names))
 
 
-def free_ports(count: int) -> list[int]:
-    with contextlib.ExitStack() as stack:
-        # All sockets stay open until every port is chosen, so that the ports are distinct.
-        sockets = [stack.enter_context(socket.socket()) for _ in range(count)]
-        for each in sockets:
-            each.bind(("127.0.0.1", 0))
-        return [each.getsockname()[1] for each in sockets]
-
-
 @contextlib.contextmanager
 def running(
     names: Sequence[str], where: Path, options: Sequence[str] = (), python: str | None = None
@@ -126,15 +119,15 @@ def running(
         EnvironmentFailed: A server did not start.
     """
     servers: list[Server] = []
-    lifelines = contextlib.ExitStack()
+    lifelines, ports = contextlib.ExitStack(), PortReservations()
     try:
         for name in names:
             folder = where / name
             folder.mkdir(parents=True)
             server = (
-                _configure_memorydb(folder, options)
+                _configure_memorydb(folder, ports, options)
                 if name == REFERENCE
-                else _configure_redis_or_valkey(name, folder)
+                else _configure_redis_or_valkey(name, folder, ports)
             )
             if python is not None and name == REFERENCE:
                 server.commands = {n: [python, *argv[1:]] for n, argv in server.commands.items()}
@@ -146,7 +139,7 @@ def running(
             _await_primary(server)
         yield servers
     finally:
-        with lifelines:
+        with contextlib.closing(ports), lifelines:
             for process in [p for server in servers for p in server.processes]:
                 _kill_group(process)
 
@@ -160,9 +153,9 @@ def _kill_group(process: subprocess.Popen[bytes]) -> None:
     process.wait()
 
 
-def _configure_redis_or_valkey(name: str, folder: Path) -> Server:
+def _configure_redis_or_valkey(name: str, folder: Path, ports: PortReservations) -> Server:
     binary = find_server(name)
-    (port,) = free_ports(1)
+    port = ports.take()
     argv = [
         str(binary),
         "--bind",
@@ -174,7 +167,7 @@ def _configure_redis_or_valkey(name: str, folder: Path) -> Server:
         "--dir",
         str(folder),
     ]
-    return Server(name, version_of(binary), port, folder, {name: argv})
+    return Server(name, version_of(binary), port, folder, {name: argv}, ports)
 
 
 def _memorydb_command_line(role: str, name: str, port: int, azs: Sequence[str]) -> list[str]:
@@ -182,22 +175,22 @@ def _memorydb_command_line(role: str, name: str, port: int, azs: Sequence[str]) 
     return [*program, "--listen", f"127.0.0.1:{port}", "--dir", name, *azs]
 
 
-def _configure_memorydb(folder: Path, options: Sequence[str]) -> Server:
+def _configure_memorydb(folder: Path, ports: PortReservations, options: Sequence[str]) -> Server:
     """Return a reference MemoryDB, not yet started: one node and three transaction log replicas."""
-    port, *ports = free_ports(4)
-    names = [f"az{i + 1}" for i in range(3)]
-    addresses = [f"{name}=127.0.0.1:{p}" for name, p in zip(names, ports, strict=True)]
+    port = ports.take()
+    az_ports = {f"az{i + 1}": ports.take() for i in range(3)}
+    addresses = [f"{name}=127.0.0.1:{p}" for name, p in az_ports.items()]
     azs = [arg for address in addresses for arg in ("--az", address)]
     commands = {
         name: [*_memorydb_command_line("az", name, p, azs), "--create"]
-        for name, p in zip(names, ports, strict=True)
+        for name, p in az_ports.items()
     }
     options = [*(f"{name}={ms}" for name, ms in LEASE.items()), *options]
     node = _memorydb_command_line("node", "n1", port, azs)
     commands["n1"] = [*node, "--node", f"n1=127.0.0.1:{port}"]
     commands["n1"] += [arg for option in options for arg in ("--option", option)]
     version = load(TARGETS, REFERENCE).version
-    return Server(REFERENCE, version, port, folder, commands, azs)
+    return Server(REFERENCE, version, port, folder, commands, ports, azs)
 
 
 def is_primary_serving(port: int) -> bool:
@@ -233,7 +226,7 @@ def snapshot(server: Server) -> Iterator[None]:
             client.bgsave()
         yield
         return
-    (port,) = free_ports(1)
+    port = server.ports.take()
     # Each process reads the log from the first AZ in its list. Reversing the list keeps the
     # snapshotter away from the AZ that the node uses.
     azs = [w for az in reversed(server.azs[1::2]) for w in ("--az", az)]

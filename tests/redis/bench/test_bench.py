@@ -20,8 +20,9 @@ from msgspec.structs import replace
 from selenium.webdriver import Chrome
 
 from harness.cli import run_command
+from harness.environments.ports import PortReservations
 from harness.native import _core
-from harness.redis.bench import measure
+from harness.redis.bench import measure, servers
 from harness.redis.bench.command import _print_comparison
 from harness.redis.bench.measure import Point, Results
 from harness.redis.bench.page import render
@@ -390,3 +391,13 @@ def test_the_piped_comparison_fits_100_columns_and_loses_no_word(monkeypatch, ca
     assert max(map(len, out.splitlines())) <= 100
     for row in compare_with_paper(results):
         assert {*row.paper.split(), *row.here.split()} <= {*out.split()}
+
+
+@pytest.mark.real
+def test_the_port_of_a_server_stays_reserved_while_it_is_down(tmp_path: Path) -> None:
+    require_server_binary("redis-7.0")
+    with servers.running(["redis"], tmp_path) as (server,):
+        server.processes[0].kill()
+        server.processes[0].wait()
+        with pytest.raises(OSError, match="in use"):
+            PortReservations().take(server.port)

@@ -1,13 +1,14 @@
 """Checks signals on a real server. A WATCH of another key imitates a server that misses writes."""
 
 import asyncio
+import contextlib
 import random
-import socket
 import subprocess
 from collections.abc import Iterator
 
 import pytest
 
+from harness.environments.ports import PortReservations
 from harness.inputs.credentials import Credentials
 from harness.redis.differential import signals
 from harness.redis.differential.actions import QUIET, Action, action, commands_of, name_of
@@ -31,13 +32,16 @@ SETUP = action(
 
 @pytest.fixture(scope="module")
 def port(tmp_path_factory: pytest.TempPathFactory) -> Iterator[int]:
-    with socket.create_server(("127.0.0.1", 0)) as unused:
-        port = unused.getsockname()[1]
+    ports = PortReservations()
+    port = ports.take()
     options = "--port", str(port), "--bind", "127.0.0.1", "--enable-debug-command", "yes"
     command = require_server_binary("valkey-9.1"), *options, "--save", ""
-    with subprocess.Popen(
-        command, cwd=tmp_path_factory.mktemp("s"), stdout=subprocess.PIPE
-    ) as server:
+    with (
+        contextlib.closing(ports),
+        subprocess.Popen(
+            command, cwd=tmp_path_factory.mktemp("s"), stdout=subprocess.PIPE
+        ) as server,
+    ):
         try:
             assert any(b"Ready to accept" in line for line in server.stdout)
             yield port

@@ -1,13 +1,14 @@
 """A program prints the same results of its system calls on Linux and in the simulator."""
 
 import asyncio
+import contextlib
 import signal
-import socket
 import subprocess
 from pathlib import Path
 
 import pytest
 
+from harness.environments.ports import PortReservations
 from tests.simulation.real_servers.bench import PORT, Bench
 from tests.simulation.real_servers.binaries import compile_c
 from tests.support.conditions import wait_until
@@ -20,9 +21,11 @@ def state_of(process):
 
 
 def output_on_linux(program, log):
-    with socket.create_server(("127.0.0.1", 0)) as unused:
-        port = unused.getsockname()[1]
-    with log.open("w") as out, subprocess.Popen([program, "127.0.0.1", str(port)], stdout=out) as p:
+    with (
+        contextlib.closing(PortReservations()) as ports,
+        log.open("w") as out,
+        subprocess.Popen([program, "127.0.0.1", str(ports.take())], stdout=out) as p,
+    ):
         wait_until(lambda: "waiting" in log.read_text() and state_of(p) == "S")
         p.send_signal(signal.SIGSTOP)
         wait_until(lambda: state_of(p) == "T")

@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
-import socket
+import contextlib
 from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 
+from harness.environments.ports import PortReservations
 from tests.support.live_redis import Redis, redis_server
 
 # CLIENT SETINFO was added in Redis 7.2; Redis' table has no subcommands of DEBUG.
@@ -26,13 +27,12 @@ NOT_IN_REDIS_7_0 = {
 @pytest.fixture(scope="module")
 def port(tmp_path_factory: pytest.TempPathFactory) -> Iterator[int]:
     folder: Path = tmp_path_factory.mktemp("cluster")
-    # Find a free cluster bus port. The default, port + 10,000, may exceed 65,535.
-    bus = socket.socket()
-    bus.bind(("127.0.0.1", 0))
-    bus_port = str(bus.getsockname()[1])
-    bus.close()
-    cluster = "--cluster-enabled", "yes", "--cluster-port", bus_port
-    with redis_server(folder, *cluster, "--enable-debug-command", "local") as number:
+    ports = PortReservations()  # the default bus port, port + 10,000, is not reserved
+    cluster = "--cluster-enabled", "yes", "--cluster-port", str(ports.take())
+    with (
+        contextlib.closing(ports),
+        redis_server(folder, *cluster, "--enable-debug-command", "local") as number,
+    ):
         redis = Redis(number)
         redis.call("CLUSTER", "ADDSLOTSRANGE", "0", "16383")
         while b"cluster_state:ok" not in redis.call("CLUSTER", "INFO"):

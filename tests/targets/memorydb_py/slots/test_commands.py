@@ -3,14 +3,15 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import re
-import socket
 import time
 from pathlib import Path
 
 import pytest
 import redis
 
+from harness.environments.ports import PortReservations
 from tests.support.live_redis import redis_server
 from tests.targets.memorydb_py.clusters import Cluster
 
@@ -39,12 +40,6 @@ INVALID_COMMANDS = """
 MOVE = "CLUSTER MIGRATESLOTS SLOTSRANGE 0 9 NODE OTHER"
 
 
-def free_port() -> str:
-    with socket.socket() as found:
-        found.bind(("127.0.0.1", 0))
-        return str(found.getsockname()[1])
-
-
 @pytest.mark.real
 def test_migrateslots_replies_match_valkey(tmp_path: Path) -> None:
     lines = [line.strip() for line in INVALID_COMMANDS.strip().splitlines()]
@@ -66,9 +61,11 @@ def test_migrateslots_replies_match_valkey(tmp_path: Path) -> None:
     folders = [tmp_path / "a", tmp_path / "b"]
     for folder in folders:
         folder.mkdir()
-    buses = [free_port(), free_port()]
+    ports = PortReservations()
+    buses = [str(ports.take()) for _ in folders]
     options = [("--cluster-enabled", "yes", "--cluster-port", bus) for bus in buses]
     with (
+        contextlib.closing(ports),
         redis_server(folders[0], *options[0], version="valkey-9.1") as a,
         redis_server(folders[1], *options[1], version="valkey-9.1") as b,
     ):

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import socket
 
 import pytest
 
+from harness.environments.ports import LOOPBACK, PortReservations
 from harness.host import RealHost
 from targets.memorydb_py.snapshots.object_store import RemoteObjectStore, serve_objects
 
@@ -31,9 +31,8 @@ class DictObjectStore(dict):
 def run_with_object_server(tmp_path, use):
     """Run `use(address, objects)` against an object server whose secret is `right`."""
 
-    async def main():
-        with socket.create_server(("127.0.0.1", 0)) as free:
-            address, objects = free.getsockname(), DictObjectStore()
+    async def main(address):
+        objects = DictObjectStore()
         host = RealHost("objects", address, {}, tmp_path)
         server = asyncio.create_task(serve_objects(host, objects, b"right"))
         try:
@@ -47,7 +46,8 @@ def run_with_object_server(tmp_path, use):
             server.cancel()
             await asyncio.gather(server, return_exceptions=True)
 
-    asyncio.run(main())
+    with contextlib.closing(PortReservations()) as ports:
+        asyncio.run(main((LOOPBACK, ports.take())))
 
 
 def test_objects_are_put_listed_read_and_deleted(tmp_path):
