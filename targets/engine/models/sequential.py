@@ -284,10 +284,10 @@ class CommandModel(EngineModel):
         entry = find(self._commands, command)
         if entry is None or not entry.has_valid_arity(command):
             return is_error(observed)
-        kinds = {
+        kinds = (  # a generator, so that the search ends at the first match
             reply_kind(self._normalize_reply(args, self._run_command(state, command, TIME_MS)))
             for state in self._sample_states(entry.keys_of(command), command, more=True)
-        }
+        )
         return reply_kind(observed) in kinds
 
     # --- state inspection for command generators
