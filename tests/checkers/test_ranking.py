@@ -15,6 +15,7 @@ from harness.checkers.datatypes.set import SetAccounting
 from harness.checkers.findings import MAX_CANDIDATES, Findings
 from harness.checkers.history_files.check import HistoryFileOptions, check_file
 from harness.checkers.linearizability import checker as linearizability
+from harness.checkers.linearizability import shrink
 from harness.checkers.linearizability.checker import Linearizable
 from harness.checkers.ranking import Ranking
 from harness.checkers.witness import witnesses
@@ -105,6 +106,32 @@ def test_estimates_find_the_clearest_key_if_few_keys_can_be_shrunk(
     rows, faults, expected = random_case(random.Random(seed), model, 200)
     verdict = Linearizable(MODELS[model]()).check(with_faults(rows, faults))
     assert witnesses(verdict.evidence)[0].key == expected
+
+
+@pytest.mark.parametrize("seed", seeds(20))
+def test_expensive_keys_are_shrunk_only_if_they_may_improve_the_counterexamples(
+    seed: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    rng = random.Random(seed)
+    keys = range(rng.randint(2, linearizability.MIN_SHRUNK_KEYS))
+    lost, expensive = ({key for key in keys if rng.random() < 0.4} for _ in range(2))
+    rows = [row for key in keys for row in missed_write("set", key, 100, is_lost=key in lost)]
+    recorded, shrink_to_core, fully_shrunk = overlapping(rows), shrink.shrink_to_core, []
+
+    def shrink_slowly(entries: Any, *arguments: Any, work: int, **options: Any) -> shrink.Core:
+        key = recorded.by_index[entries[0].call].value[0]
+        if work > linearizability.QUICK_WORK:
+            fully_shrunk.append(key)
+        elif key in expensive:
+            work = 0
+        return shrink_to_core(entries, *arguments, work=work, **options)
+
+    monkeypatch.setattr(shrink, "shrink_to_core", shrink_slowly)
+    found = witnesses(Linearizable(GrowSet()).check(recorded).evidence)
+    assert [each.minimal for each in found] == [True] * min(3, len(keys))
+    assert (found[0].key in lost) == bool(lost)
+    is_settled = lost - expensive and len(keys) - len(expensive) >= 3
+    assert set(fully_shrunk) <= (set() if is_settled else expensive)
 
 
 @pytest.mark.parametrize("model", MODELS)

@@ -14,7 +14,7 @@ from collections import defaultdict
 from collections.abc import Callable, Hashable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from functools import cached_property, partial
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, Final, overload
 
 from msgspec.structs import replace
 
@@ -84,6 +84,8 @@ BUDGETS: Final = ("configurations", "memory", "time")
 # counterexamples, and further keys until the work on all keys reaches MAX_SHRINKING_WORK.
 MIN_SHRUNK_KEYS: Final = 8
 MAX_SHRINKING_WORK: Final = 500_000  # in the units of `shrink_to_core`
+# The work of the first attempt on one of several keys. Most keys need far less.
+QUICK_WORK: Final = 50_000
 # The work of diagnosing and describing a counterexample, in the same units.
 WORK_PER_KEY: Final = 1_000
 WORK_PER_OPERATION: Final = 10
@@ -446,6 +448,13 @@ def _why_no_counterexample(error: BaseException) -> str:
     return NO_COUNTEREXAMPLE_REASON
 
 
+def _shows_loss(found: Iterable[RankedWitness], ranking: Ranking) -> bool:
+    """Return whether a counterexample shows lost data, the greatest harm that operations show."""
+    from harness.violations import RANKS
+
+    return any(each.priority(ranking).rank <= RANKS.index("lost") for each in found)
+
+
 @dataclass
 class _KeyShrinker:
     """Shrinks the invalid keys of a history to counterexamples. See `check_columns`.
@@ -467,27 +476,52 @@ class _KeyShrinker:
     def clearest(
         self, outcomes: Mapping[int, KeyOutcome], ranking: Ranking, count: int
     ) -> list[Witness]:
-        """Return counterexamples in the order of `ranking`, from at least `count` invalid keys."""
+        """Return counterexamples in the order of `ranking`, from at least `count` invalid keys.
+
+        A key that is expensive to shrink is postponed. It gets the full work only if
+        counterexamples are lacking, or if it may show more harm than the others.
+        """
         from harness.checkers.linearizability.candidates import most_promising_first
 
         if len(outcomes) == 1:  # nothing to rank, so the faults need not be read
             return [self._counterexample(k, outcome).witness for k, outcome in outcomes.items()]
         found: dict[int, RankedWitness] = {}
-        for k in most_promising_first(self.keys, outcomes, self.by_call, ranking):
-            if len(found) >= max(MIN_SHRUNK_KEYS, count) and self.work >= MAX_SHRINKING_WORK:
-                break
-            try:
+        postponed: list[int] = []
+        try:
+            order = most_promising_first(self.keys, outcomes, self.by_call, ranking)
+            for tried, k in enumerate(order):
+                if tried >= max(MIN_SHRUNK_KEYS, count) and self.work >= MAX_SHRINKING_WORK:
+                    break
+                if (quick := self._counterexample(k, outcomes[k], is_quick=True)) is None:
+                    postponed.append(k)
+                else:
+                    found[k] = quick
+            # The keys of a history are alike: if all the work did not minimize one, it would
+            # probably be wasted on the others.
+            is_futile = False
+            for k in postponed[: max(MIN_SHRUNK_KEYS, count)]:
+                if len(found) >= count and (is_futile or _shows_loss(found.values(), ranking)):
+                    break
                 found[k] = self._counterexample(k, outcomes[k])
-            except BudgetExceeded:
-                if not found:
-                    raise
-                break
+                is_futile |= not found[k].witness.minimal
+        except BudgetExceeded:
+            if not found:
+                raise
         ranked = sorted(found, key=lambda k: (found[k].priority(ranking), k))
         return [found[k].witness for k in ranked]
 
-    def _counterexample(self, k: int, outcome: KeyOutcome) -> RankedWitness:
+    @overload
+    def _counterexample(self, k: int, outcome: KeyOutcome) -> RankedWitness: ...
+    @overload
+    def _counterexample(
+        self, k: int, outcome: KeyOutcome, *, is_quick: bool
+    ) -> RankedWitness | None: ...
+    def _counterexample(
+        self, k: int, outcome: KeyOutcome, *, is_quick: bool = False
+    ) -> RankedWitness | None:
+        """Return a key's counterexample; None if `is_quick` and QUICK_WORK does not minimize it."""
         from harness.checkers.linearizability.key_history import KeyHistory
-        from harness.checkers.linearizability.shrink import shrink_to_core
+        from harness.checkers.linearizability.shrink import MAX_WORK, shrink_to_core
         from harness.checkers.linearizability.witness import witness_of, witness_of_transactions
 
         entries = KeyEntries.of(self.keys.of(k))
@@ -504,8 +538,11 @@ class _KeyShrinker:
             self.work += WORK_PER_TRANSACTION * len(entries)
             transactions = [history.with_pair(e) for e in entries]
             return witness_of_transactions(transactions, model, key, history, self.recorded)
-        core = shrink_to_core(entries, model, outcome, of_reads=self.of_reads)
+        work = QUICK_WORK if is_quick else MAX_WORK
+        core = shrink_to_core(entries, model, outcome, of_reads=self.of_reads, work=work)
         self.work += core.work
+        if is_quick and not core.minimal and not outcome.counted:  # a count is never shrunk
+            return None
         core = replace(core, entries=[history.with_pair(e) for e in core.entries])
         return witness_of(core, model, key, history, self.recorded)
 

@@ -76,6 +76,7 @@ from harness.models.base import (
 # not be easier to read.
 MAX_CONFIGURATIONS = 200_000
 MAX_BYTES = 1 << 28
+MAX_WORK = 1_000_000  # for all checks of one key; see `shrink_to_core`
 # The relative cost of a model step if the model cannot name the states before and after an
 # operation (is not `Versioned`).
 STEP_COST = 20
@@ -114,7 +115,7 @@ def shrink_to_core(
     outcome: KeyOutcome,
     *,
     of_reads: bool = False,
-    work: int = 1_000_000,
+    work: int = MAX_WORK,
 ) -> Core:
     """Minimize the operations of an invalid key.
 
