@@ -5,12 +5,15 @@
 
 from __future__ import annotations
 
+import atexit
+import contextlib
 import importlib
 import os
 import runpy
 import sys
 import tempfile
-from collections.abc import Iterable
+import threading
+from collections.abc import Iterable, Iterator
 from typing import Final
 
 from harness.environments import fork_server
@@ -23,13 +26,24 @@ from harness.testing.warm_process import startup_variables
 # Importing these modules must neither start a thread nor read a variable or the working directory.
 MODULES: Final = (
     "harness.campaigns.repeat",
-    "harness.cli.run",
     "harness.cli.output.results",
+    "harness.cli.run",
     "harness.environments.simulated",
+    "harness.environments.simulated_servers",
+    "harness.nemesis.process",
     "harness.pipeline",
+    "harness.redis.bindings.register",
+    "harness.redis.bindings.set",
+    "harness.redis.client.worker",
     "harness.testing.options",
+    "harness.workloads.set",
+    "importlib.metadata._adapters",
     "targets.memorydb_py.target",
+    "targets.replicated.redis_model.target",
+    "targets.replicated.vanilla",
 )
+
+_installed_folders: set[str] = set()  # saves each fork the check of the warm process's modules
 
 
 def serve(modules: Iterable[str]) -> list[str]:
@@ -37,10 +51,8 @@ def serve(modules: Iterable[str]) -> list[str]:
     prepare_child(os.getppid(), None)()
     entry_points = _entry_points()
     requests = fork_server.warm_up(modules)
-    packages = [module for name, module in sys.modules.items() if "." not in name]
-    files = {getattr(each, "__file__", None) for each in packages} - {sys.argv[0]}
     # A user's module, such as a plug-in or sitecustomize.py, may change or read any variable.
-    has_user_code = not all(is_installed(file) for file in files if file)
+    has_user_code = _has_user_code()
 
     request = fork_server.serve(requests)
 
@@ -60,10 +72,39 @@ def serve(modules: Iterable[str]) -> list[str]:
     return argv
 
 
+@contextlib.contextmanager
+def exiting_quickly() -> Iterator[None]:
+    """Let `sys.exit` skip the destruction of the modules, which copies most of a fork's memory.
+
+    A user's module gets a normal exit, because it may have left a file open.
+    """
+    try:
+        yield
+    except SystemExit as e:
+        is_alone = all(t.daemon or t is threading.main_thread() for t in threading.enumerate())
+        if isinstance(e.code, int) and is_alone and not _has_user_code():
+            atexit._run_exitfuncs()
+            with contextlib.suppress(OSError, ValueError):  # the normal exit reports the error
+                sys.stdout.flush()
+                sys.stderr.flush()
+                os._exit(e.code)
+        raise
+
+
+def _has_user_code() -> bool:
+    """Return whether a module other than the main program is not part of an installed package."""
+    modules = [each for name, each in sys.modules.copy().items() if not name.endswith("main__")]
+    files = (getattr(each, "__file__", None) for each in modules)
+    new_folders = {os.path.dirname(file) for file in files if file} - _installed_folders
+    _installed_folders.update(filter(is_installed, new_folders))
+    return not new_folders <= _installed_folders
+
+
 def _entry_points() -> list[tuple[str, str, str]]:
     return [(each.group, each.name, each.value) for each in find_entry_points()]
 
 
 if __name__ == "__main__":
     sys.argv = serve(MODULES)[len(python_command("")) - 1 :]
-    runpy.run_module(sys.argv[0], run_name="__main__", alter_sys=True)
+    with exiting_quickly():
+        runpy.run_module(sys.argv[0], run_name="__main__", alter_sys=True)

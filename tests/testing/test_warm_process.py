@@ -109,6 +109,16 @@ def test_a_fork_has_the_state_and_the_output_of_a_new_process(tmp_path):
     assert (forked.returncode, forked.stderr) == (3, new.stderr)
 
 
+@pytest.mark.parametrize(
+    "code", ["import mine", "import atexit; atexit.register(print, 'saved')", "print('saved')"]
+)
+def test_a_fork_finishes_its_output_at_exit(tmp_path, code):
+    (tmp_path / "mine.py").write_text("log = open(1, 'w', closefd=False); log.write('saved\\n')")
+    (tmp_path / "main.py").write_text(f"{code}; raise SystemExit(3)")
+    done = run_warm([sys.executable, tmp_path / "main.py"])
+    assert (done.returncode, done.stdout) == (3, "saved\n")
+
+
 def test_a_forked_run_is_replayed_identically_by_a_new_process(tmp_path):
     run = "run --target memorydb --env simulated --time-limit 1 --rate 100 --seed 1"
     assert run_warm([*HARNESS, *run.split()], cwd=tmp_path).returncode == 0

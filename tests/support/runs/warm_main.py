@@ -12,6 +12,7 @@ MODULES = (
     "harness.cli.check",
     "harness.cli.down",
     "harness.cli.up",
+    "harness.cli.verifying_replay",
     "harness.environments.external",
     "harness.environments.local",
 )
@@ -22,8 +23,9 @@ if __name__ == "__main__":
         del sys.argv[0]
     else:
         sys.path.insert(0, os.path.dirname(os.path.abspath(sys.argv[0])))  # "." for -m
-    if sys.argv[0] == "-m":
-        del sys.argv[0]
-        runpy.run_module(sys.argv[0], run_name="__main__", alter_sys=True)
-    else:
-        runpy.run_path(sys.argv[0], run_name="__main__")
+    with warm_server.exiting_quickly():
+        if sys.argv[0] == "-m":
+            del sys.argv[0]
+            runpy.run_module(sys.argv[0], run_name="__main__", alter_sys=True)
+        else:
+            runpy.run_path(sys.argv[0], run_name="__main__")
