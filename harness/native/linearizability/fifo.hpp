@@ -96,47 +96,31 @@ class FifoQueueChecker {
   // certainly in the queue.
   bool empty_dequeues_are_legal() {
     if (std::ranges::none_of(ops_, &ContainerOp::found_nothing)) return true;
-    // An interval during which a value is certainly in the queue.
+    // An interval during which some value is certainly in the queue.
     struct PresenceInterval {
       int32_t from, to;
-      const ValueLifetime* value;
     };
     std::vector<PresenceInterval> inside;
     reserve_large(inside, insertions_.lifetimes.size());
     for (const ValueLifetime& v : insertions_.lifetimes)
-      if (v.insert >= 0 && v.in_ret < v.out_call) inside.push_back({v.in_ret, v.out_call, &v});
+      if (v.insert >= 0 && v.in_ret < v.out_call) inside.push_back({v.in_ret, v.out_call});
     sort_by_rank(inside, [](const PresenceInterval& interval) { return interval.from; });
-    // The unions of overlapping intervals of `inside`, each with the index of its first interval.
-    std::vector<std::pair<PresenceInterval, size_t>> covered;
-    for (size_t i = 0; i < inside.size(); i++) {
-      if (covered.empty() || inside[i].from > covered.back().first.to) {
-        covered.push_back({inside[i], i});
+    std::vector<PresenceInterval> covered;  // the unions of overlapping intervals of `inside`
+    for (const PresenceInterval& interval : inside) {
+      if (covered.empty() || interval.from > covered.back().to) {
+        covered.push_back(interval);
       } else {
-        covered.back().first.to = std::max(covered.back().first.to, inside[i].to);
+        covered.back().to = std::max(covered.back().to, interval.to);
       }
     }
     for (int32_t i = 0; i < static_cast<int32_t>(ops_.size()); i++) {
       const ContainerOp& op = ops_[i];
       if (!op.found_nothing()) continue;
-      auto after = std::upper_bound(covered.begin(), covered.end(), op.call,
-                                    [](int32_t t, const auto& c) { return t < c.first.from; });
-      if (after == covered.begin()) continue;
-      const auto& [span, first] = *std::prev(after);
-      if (span.from >= op.call || span.to <= op.ret) continue;
-      // The counterexample is the dequeue, plus values whose overlapping times in the queue span
-      // the whole dequeue.
-      std::vector<int32_t> counterexample{i};
-      int32_t until = op.call;
-      for (size_t k = first; until < op.ret;) {
-        const PresenceInterval* farthest = nullptr;
-        for (; k < inside.size() && inside[k].from < until; k++)
-          if (!farthest || inside[k].to > farthest->to) farthest = &inside[k];
-        if (!farthest || farthest->to <= until) break;
-        counterexample.push_back(farthest->value->insert);
-        counterexample.push_back(farthest->value->remove);
-        until = farthest->to;
-      }
-      return report_violation("empty while a value was inside", std::move(counterexample), i);
+      auto after = std::ranges::upper_bound(covered, op.call, {}, &PresenceInterval::from);
+      if (after == covered.begin() || after[-1].from >= op.call || after[-1].to <= op.ret) continue;
+      auto occupants = insertions_.occupants_throughout(op.call, op.ret);
+      return report_violation("empty while a value was inside", with_operations_of(occupants, {i}),
+                              i);
     }
     return true;
   }

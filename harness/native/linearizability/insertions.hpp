@@ -23,6 +23,51 @@ struct ValueLifetime {
   int32_t out_call = NEVER, out_ret = NEVER;
 };
 
+// Finds a few values that keep a container occupied during an operation, for a counterexample. A
+// value is certainly in the container from `in_ret` to `out_call`.
+class Occupants {
+ public:
+  // Considers the inserted values for which `wanted(id)` holds.
+  template <typename Wanted>
+  Occupants(std::span<const ValueLifetime> lifetimes, Wanted wanted) {
+    for (size_t id = 0; id < lifetimes.size(); id++) {
+      const ValueLifetime& v = lifetimes[id];
+      if (v.insert >= 0 && v.in_ret < v.out_call && wanted(id)) outermost_.push_back(&v);
+    }
+    sort_by_rank(outermost_, [](auto v) { return v->in_ret; });
+    size_t count = 0;
+    for (const ValueLifetime* v : outermost_)
+      if (!count || v->out_call > outermost_[count - 1]->out_call) outermost_[count++] = v;
+    outermost_.resize(count);
+  }
+
+  // Returns the value that is certainly inside first. There must be one.
+  const ValueLifetime* first() const { return outermost_.front(); }
+
+  // Returns the fewest values of which at least one is certainly inside at every instant between
+  // the ranks `from` and `to`, or none if the container may be empty in between.
+  std::vector<const ValueLifetime*> throughout(int32_t from, int32_t to) const {
+    std::vector<const ValueLifetime*> found;
+    for (; from < to; from = found.back()->out_call) {
+      auto later = std::ranges::upper_bound(outermost_, from, {}, &ValueLifetime::in_ret);
+      if (later == outermost_.begin() || later[-1]->out_call <= from) return {};
+      found.push_back(later[-1]);
+    }
+    return found;
+  }
+
+ private:
+  // The values whose time inside is not within that of another value, in order of time.
+  std::vector<const ValueLifetime*> outermost_;
+};
+
+// Returns `ops`, followed by the insertion and the removal (or -1) of each value.
+inline std::vector<int32_t> with_operations_of(const std::vector<const ValueLifetime*>& values,
+                                               std::vector<int32_t> ops) {
+  for (const ValueLifetime* v : values) ops.insert(ops.end(), {v->insert, v->remove});
+  return ops;
+}
+
 // Computes the `ValueLifetime` of each value, and detects the violations that all containers share:
 // a value is removed twice, removed without having been inserted, or removed before its insertion.
 class InsertionMatcher {
@@ -40,6 +85,15 @@ class InsertionMatcher {
   // By value; `insert` is -1 unless the value is known to have been inserted.
   std::vector<ValueLifetime> lifetimes;
   bool has_unknown_removals = false;  // whether any removal has an unknown outcome
+
+  // Returns `Occupants::throughout`, among the values whose ids are below `limit`.
+  std::vector<const ValueLifetime*> occupants_throughout(int32_t from, int32_t to,
+                                                         size_t limit = SIZE_MAX) const {
+    auto overlaps = [&](size_t id) {
+      return id < limit && lifetimes[id].in_ret < to && lifetimes[id].out_call > from;
+    };
+    return Occupants(lifetimes, overlaps).throughout(from, to);
+  }
 
   // Marks `verdict` as invalid, and stores the operations of the counterexample. Entries of -1
   // and duplicates are removed.

@@ -86,8 +86,9 @@ class PriorityQueueChecker {
   }
 
   // Returns the verdict for the removal `stuck`, which is impossible because a higher-priority
-  // value is in the queue throughout the time slots [from, to). The counterexample holds those
-  // values, and the values that in turn delayed their removal.
+  // value is in the queue throughout the time slots [from, to). The counterexample holds the
+  // fewest such values if their own operations show that. Otherwise it holds all of them, and the
+  // values that in turn delayed their removal.
   Verdict violation_verdict(Verdict& verdict, int32_t value, int32_t stuck, int32_t from,
                             int32_t to, const char* how) {
     if (insertions_.has_unknown_removals) {
@@ -97,7 +98,9 @@ class PriorityQueueChecker {
     std::vector<int32_t> counterexample{stuck};
     if (value < static_cast<int32_t>(insertions_.lifetimes.size()))
       counterexample.push_back(insertions_.lifetimes[value].insert);
-    for (int32_t better = value - 1; better >= 0; better--) {
+    auto occupants = insertions_.occupants_throughout(from, to, value);
+    counterexample = with_operations_of(occupants, std::move(counterexample));
+    for (int32_t better = value - 1; better >= 0 && occupants.empty(); better--) {
       const ValueLifetime& v = insertions_.lifetimes[better];
       if (v.insert < 0 || v.in_ret >= removed_at_[better] || v.in_ret >= to ||
           removed_at_[better] <= from)

@@ -9,8 +9,13 @@ from typing import Any
 
 import pytest
 
+from harness.checkers.linearizability.deciders import decide
 from harness.checkers.linearizability.outcome import Budget
-from harness.checkers.linearizability.problem import ColumnarOperationsByKey, Problem
+from harness.checkers.linearizability.problem import (
+    ColumnarOperationsByKey,
+    OperationsByKey,
+    Problem,
+)
 from harness.checkers.linearizability.search import search
 from harness.history import Op
 from harness.history.columns import columns_of
@@ -73,6 +78,38 @@ def test_container_algorithms_agree_with_the_search(name: str, values: str) -> N
             assert outcome.valid is None or valid == outcome.valid, pairs
             seen.add(outcome.valid)
     assert seen >= {True, False}
+
+
+@pytest.mark.parametrize("name", MODELS)
+def test_the_reported_operations_are_a_violation_on_their_own(name: str) -> None:
+    model, rng, refuted = MODELS[name](), random_for(f"reports of {name}"), 0
+    for _ in range(amount(80, 3000)):
+        keys = ColumnarOperationsByKey(columns_of(random_pairs(rng, model, int, 1)))
+        for k, outcome in enumerate(decide(Problem(keys, model, Budget()))):
+            if outcome.valid is False and outcome.how != "search":
+                reported = OperationsByKey([[keys.of(k)[i] for i in outcome.core]])
+                assert search(Problem(reported, model, Budget(), zones=False))[0].valid is False
+                refuted += 1
+    assert refuted > 10
+
+
+@pytest.mark.parametrize("wrong", ["value", "empty"])
+@pytest.mark.parametrize("name", MODELS)
+def test_a_violation_in_a_full_container_is_reported_with_few_operations(
+    name: str, wrong: str
+) -> None:
+    model, values = MODELS[name](), list(range(300))
+    insert, remove = model.container_roles
+    results: list[int | None] = [*(values[::-1] if name == "stack" else values)]
+    results.insert(0, results.pop() if wrong == "value" else None)
+    steps = [*((insert, value) for value in values), *((remove, value) for value in results)]
+    pairs = [
+        Pair(Op(2 * i, 0, "invoke", 0, f, value), Op(2 * i + 1, 0, "ok", 0, f, value))
+        for i, (f, value) in enumerate(steps)
+    ]
+    (outcome,) = decide(Problem(ColumnarOperationsByKey(columns_of(pairs)), model, Budget()))
+    assert outcome.valid is False
+    assert len(outcome.core) == (4 if wrong == "value" else 3)
 
 
 def test_the_values_of_different_priority_queues_need_not_be_comparable() -> None:
