@@ -687,6 +687,13 @@ class Text:
     @property
     def is_keyed(self) -> bool:
         """Whether every value has the shape of a [key, value] pair."""
+    @property
+    def successes(self) -> int:
+        """The number of operations that completed with `ok`."""
+    def first_of_processes(self, count: int) -> list[int]:
+        """Return the number of each process's first operation, among the first `count`."""
+    def has_strings(self, count: int) -> bool:
+        """Return whether the value of one of the first `count` operations contains a string."""
     def has_transactions(self, grouped: bool) -> bool: ...
     def operation(self, number: int) -> tuple[int, int, bytes, bytes | None]:
         """Return (call position, return position, invocation JSON, completion JSON or None)."""

@@ -296,6 +296,19 @@ def test_numbers_of_every_length_in_any_order_mean_the_same_to_both_readers(
     assert is_scanned(write(tmp_path, records, suffix))
 
 
+@pytest.mark.parametrize("newline", ["\n", "\r\n"])
+@pytest.mark.parametrize("delimiter", [",", "\t", ";"])
+def test_table_rows_of_every_length_mean_the_same_to_both_readers(tmp_path, delimiter, newline):
+    """C++ splits the short rows without quotes and padding in another way than the rest."""
+    rng, rows = random.Random(0), [["client", "op", "start", "end", "value"]]
+    for n in range(240):
+        value = rng.choice(["{}", "{}", " {}", "{} ", '"{}"', "{}!"]).format("7" + "a" * (n % 60))
+        rows.append([str(n % 3 + 1), "write", str(10 * n + 1), str(10 * n + 5), value])
+    path = tmp_path / "h.csv"
+    path.write_bytes("".join(delimiter.join(row) + newline for row in rows).encode())
+    assert is_scanned(path)
+
+
 def test_the_first_known_field_of_an_object_holds_the_records(tmp_path):
     path = tmp_path / "history.json"
     path.write_text(json.dumps({"data": sequential(key="ignored"), "history": sequential()}))

@@ -4,6 +4,9 @@
 #include <deque>
 #include <string>
 #include <vector>
+#ifdef __SSE2__
+#include <emmintrin.h>
+#endif
 
 #include "formats/json.hpp"
 
@@ -45,7 +48,7 @@ class RowReader : public Row {
   bool next() {
     if (!syntax_.delimiter) return next_object();
     while (at_ < end_) {
-      read_table_row();
+      if (!read_plain_table_row()) read_table_row();
       if (line > syntax_.header_line && !text.empty()) return true;
     }
     return false;
@@ -60,6 +63,44 @@ class RowReader : public Row {
   std::deque<std::string> unquoted_;  // by field; a deque, because `cells` points into it
 
   [[gnu::always_inline]] bool skip(char c) { return at_ < end_ && *at_ == c && ++at_; }
+
+  // Splits a short row without quotes or padding, as most are, by comparing 16 bytes at a time.
+  // Returns false for any other row.
+  bool read_plain_table_row() {
+#ifdef __SSE2__
+    constexpr int MAX_BYTES = 64;
+    const char* begin = at_;
+    if (end_ - begin < MAX_BYTES) return false;
+    uint64_t delimiters = 0, others = 0;  // a bit for each byte
+    for (int i = 0; i < MAX_BYTES && !others; i += 16) {
+      __m128i block = _mm_loadu_si128(reinterpret_cast<const __m128i*>(begin + i));
+      uint64_t found = _mm_movemask_epi8(_mm_cmpeq_epi8(block, _mm_set1_epi8(syntax_.delimiter)));
+      // Spaces and line ends sort before the quote.
+      uint64_t low = _mm_movemask_epi8(_mm_cmplt_epi8(block, _mm_set1_epi8('"' + 1)));
+      delimiters |= found << i;
+      others |= (low & ~found) << i;
+    }
+    if (!others || syntax_.delimiter == ' ') return false;
+    const char *end = begin + std::countr_zero(others), *from = begin;
+    const char* newline = end + (*end == '\r' && end + 1 < end_);
+    if (*newline != '\n') return false;
+    size_t count = 0;
+    for (delimiters &= (others - 1) & ~others;; delimiters &= delimiters - 1) {
+      const char* to = delimiters ? begin + std::countr_zero(delimiters) : end;
+      if (count == cells.size()) cells.emplace_back();
+      cells[count++] = {from, to};
+      if (!delimiters) break;
+      from = to + 1;
+    }
+    if (count < cells.size()) cells.resize(count);
+    line = next_line_++;
+    text = {begin, end};
+    at_ = newline + 1;
+    return true;
+#else
+    return false;
+#endif
+  }
 
   void read_table_row() {
     const char *begin = at_, delimiter = syntax_.delimiter;

@@ -71,14 +71,22 @@ class CellShapes {
       : is_plain_(std::move(is_plain)), stems_(std::move(stems)) {
     for (const std::string& word : words) {
       words_.insert(hash_word(word));
-      if (is_number(word)) numbers_.push_back(word);
+      if (!is_number(word)) continue;
+      numbers_.push_back(word);
+      longest_number_ = std::max(longest_number_, word.size());
     }
   }
 
   static CellShape literal(std::string_view cell) { return {hash_text(cell), true}; }
 
-  CellShape of(std::string_view cell, bool is_json, Use use) {
+  [[gnu::always_inline]] CellShape of(std::string_view cell, bool is_json, Use use) {
     if (cell.empty()) return literal(cell);
+    if (words::is_short_natural(cell)) return is_word(cell) ? literal(cell) : CellShape{INTEGER};
+    return of_other(cell, is_json, use);
+  }
+
+ private:
+  CellShape of_other(std::string_view cell, bool is_json, Use use) {
     if (words::parse_unsigned(cell) > 0) return is_word(cell) ? literal(cell) : CellShape{INTEGER};
     if (is_number(cell)) return of_number(cell, use);
     if (cell[0] != '[' && cell[0] != '{') return of_text(cell, is_json, use);
@@ -95,7 +103,6 @@ class CellShapes {
     }
   }
 
- private:
   enum : Hash { INTEGER = 1, REAL, TEXT, LIST, OBJECT };
   static constexpr size_t MAX_DEPTH = 20, MAX_TEXTS = 1 << 17;
   static constexpr size_t MIN_IDENTIFIER_CHARS = 6;
@@ -103,6 +110,7 @@ class CellShapes {
   std::vector<std::string> stems_;
   std::unordered_set<Hash> words_;
   std::vector<std::string> numbers_;
+  size_t longest_number_ = 0;
   std::unordered_map<Hash, bool> plain_texts_;
   std::vector<Hash> elements_;  // a stack of the distinct shapes in each open collection
   std::string letters_;
@@ -126,7 +134,8 @@ class CellShapes {
            cell.find_first_not_of("0123456789+-", exponent + 1) == cell.npos;
   }
 
-  bool is_word(std::string_view number) const {
+  [[gnu::always_inline]] bool is_word(std::string_view number) const {
+    if (number.size() > longest_number_) return false;
     for (const std::string& word : numbers_)
       if (words::equal(word, number)) return true;
     return false;

@@ -29,14 +29,19 @@ struct Placeholder {
   std::vector<std::string> members;
 
   // Appends a cell as JSON. `CellShapes` has validated the cell.
-  void fill(TextBuffer& out, const OperationRows& rows) const {
+  [[gnu::always_inline]] void fill(TextBuffer& out, const OperationRows& rows) const {
     const Row& row = in_completion ? rows.last : rows.first;
     if (field < 0) return add_number(out, row.line);
     std::string_view cell = row.cell(field);
     if (!members.empty()) return add_pairs(out, cell);
+    if (words::is_short_natural(cell)) return out.add(cell);
+    add_cell(out, cell, rows.is_json);
+  }
+
+  void add_cell(TextBuffer& out, std::string_view cell, bool is_json) const {
     if (cell.starts_with('[') || cell.starts_with('{')) return add_compact(out, cell);
     if (in_string && cell.starts_with('"')) return out.add(cell.substr(1, cell.size() - 2));
-    if (rows.is_json || words::parse_unsigned(cell) >= 0 || is_number(cell)) return out.add(cell);
+    if (is_json || words::parse_unsigned(cell) >= 0 || is_number(cell)) return out.add(cell);
     if (!in_string) out.add('"');
     for (char c : cell) {
       if (c == '"' || c == '\\') out.add('\\');

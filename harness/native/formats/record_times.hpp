@@ -78,7 +78,11 @@ class TimeParser {
         duration_places_(duration_places),
         parse_minute_(std::move(parse_minute)) {}
 
-  Form form(std::string_view cell, bool is_duration) {
+  [[gnu::always_inline]] Form form(std::string_view cell, bool is_duration) {
+    return words::is_short_natural(cell) ? NUMBER : parse_form(cell, is_duration);
+  }
+
+  Form parse_form(std::string_view cell, bool is_duration) {
     if (words::parse_unsigned(cell) >= 0) return NUMBER;
     std::optional<Decimal> number = parse_number(cell);
     if (number && is_duration) {

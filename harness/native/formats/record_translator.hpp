@@ -10,6 +10,7 @@ namespace harness::records {
 struct ShapeInfo {
   std::optional<RowTemplate> row;  // nothing for rows that are omitted, such as the nemesis's
   std::vector<int> compared;       // the variable fields in which two events may agree
+  int32_t general_template = -1;   // of the operations that have only this row, once it is known
 };
 
 struct ShapedRow {
@@ -33,6 +34,8 @@ class Translator {
              size_t rows)
       : shapes_(std::move(shapes)), times_(times), is_json_(is_json), derive_(std::move(derive)) {
     reserve_large(out_->ops, rows);  // untouched pages cost no memory
+    out_->values = TextBuffer(rows * TYPICAL_VALUE_BYTES);
+    prefer_huge_pages(const_cast<char*>(out_->values.text().data()), rows * TYPICAL_VALUE_BYTES);
   }
 
   void add(const ShapedRow& each) {
@@ -60,6 +63,7 @@ class Translator {
   }
 
  private:
+  static constexpr size_t TYPICAL_VALUE_BYTES = 16;  // of both events of an operation
   // A copy of the row of an operation in flight.
   struct Invocation {
     Row row;
@@ -169,7 +173,8 @@ class Translator {
   }
 
   void fill(Interval& op, const ShapedRow& first, const ShapedRow* last) {
-    op.form = template_id(first, last);
+    int32_t general = shapes_[first.shape].general_template;
+    op.form = !last && general >= 0 ? general : template_id(first, last);
     const Template& form = out_->templates[op.form];
     OperationRows rows{first.row, last ? last->row : first.row, is_json_};
     op.values = out_->values.size();
@@ -192,7 +197,10 @@ class Translator {
       }
     }
     auto [known, is_new] = template_ids_.try_emplace(key, out_->templates.size());
-    if (!is_new && out_->templates[known->second].is_general) return known->second;
+    if (!is_new && out_->templates[known->second].is_general) {
+      if (!last) shapes_[first.shape].general_template = known->second;
+      return known->second;
+    }
     request_.is_first = is_new;
     out_->templates.push_back(derive_(request_));
     return out_->templates.size() - 1;

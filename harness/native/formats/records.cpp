@@ -111,6 +111,8 @@ class Records {
                      return nb::cast<int64_t>(parse_minute_(to_bytes(before), to_bytes(after)));
                    });
     std::unordered_map<Hash, uint32_t> ids;
+    std::array<std::pair<Hash, uint32_t>, 256> recent;  // a cache of `ids`, which needs no division
+    recent.fill({0, UINT32_MAX});
     std::vector<FieldEvidence> evidence(uses.size());
     bool has_unrecognized = std::ranges::count(uses, static_cast<int>(Use::unrecognized));
     std::deque<std::pair<size_t, std::string_view>> texts;  // of the rows in `selected`
@@ -118,15 +120,19 @@ class Records {
     std::vector<int> variable, counts;
     nb::list shapes, examples;
     shape_of_row_.clear();
+    reserve_large(shape_of_row_, text_.size() / TYPICAL_ROW_BYTES);
     for_each_row([&](const Row& row) {
       if (uses.size() < row.cells.size()) uses.resize(row.cells.size());
       Hash shape = shape_of(row, uses, cells, variable);
-      auto [id, is_new] = ids.try_emplace(shape, ids.size());
+      auto& [recent_shape, id] = recent[shape % recent.size()];
+      if (recent_shape != shape || id == UINT32_MAX)
+        id = ids.try_emplace(recent_shape = shape, ids.size()).first->second;
+      bool is_new = id == counts.size();
       if (ids.size() > max_shapes || row.line > INT32_MAX) throw UnsupportedInput();
       if (is_new) shapes.append(nb::make_tuple(row.line, variable));
       if (is_new) counts.push_back(0);
-      counts[id->second]++;
-      shape_of_row_.push_back(id->second);
+      counts[id]++;
+      shape_of_row_.push_back(id);
       if (!is_new && !has_unrecognized) return;
       texts.emplace_back(row.line, row.text);
       selected.push_back(is_new);
@@ -165,6 +171,7 @@ class Records {
   }
 
  private:
+  static constexpr size_t TYPICAL_ROW_BYTES = 24;  // of a narrow table
   PythonBuffer buffer_;
   TextBuffer json_;  // the translation, if the input is EDN
   std::string_view text_;

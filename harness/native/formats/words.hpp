@@ -72,6 +72,12 @@ template <typename First>
   }
 }
 
+// Returns whether a text is an integer from 1 to 99,999,999, which is faster than parsing it.
+[[gnu::always_inline]] inline bool is_short_natural(std::string_view text) {
+  return text.size() - 1 < 8 && text[0] != '0' &&
+         !(first_non_digit(load_prefix(text)) << 8 * (8 - text.size()));
+}
+
 inline uint64_t mix(uint64_t hash, uint64_t item) {
   hash = (std::rotl(hash, 23) + 0x9e3779b97f4a7c15) * 0xbf58476d1ce4e5b9 ^ item;
   hash = (hash ^ hash >> 31) * 0x94d049bb133111eb;
