@@ -167,6 +167,7 @@ class Features:
         takeover_ms: The time from the last lease renewal until another node campaigns.
         relinks_ms: How long the servers' timeouts allow them to replace a dead replication link.
         lag_unit: The unit of `Probes.lag`.
+        migrates_slot_by_slot: Each slot of a migration needs its own commands, even if it is empty.
 
         azs: The processes of a separate replicated transaction log; see `HasLog`.
         store: The process that stores snapshots.
@@ -217,6 +218,7 @@ class Features:
     takeover_ms: int = 0
     relinks_ms: int = 0
     lag_unit: str = "entries"
+    migrates_slot_by_slot: bool = False
 
     azs: Sequence[str] = ()
     store: str | None = None

@@ -7,12 +7,16 @@ migration that the shards roll back is counted separately.
 Few of the 16384 slots have keys. So the random range is moved to include some that do, and if
 possible it begins and ends with such a slot, to expose off-by-one errors. Workloads soon
 leave a single slot, so with `count=1` each migration takes the slot of a recent key instead.
+
+That is also the default for a simulated target that migrates slot by slot. There, the commands for
+thousands of empty slots would cost several times as much as the rest of the run.
 """
 
 from __future__ import annotations
 
 import asyncio
 import contextlib
+import copy
 import random
 from collections.abc import Callable
 from functools import partial
@@ -67,7 +71,8 @@ class MoveSlots(Definition):
         "count": Parameter(
             integer(1, SLOTS),
             "the maximum number of slots to migrate, all from one shard (random: an eighth to "
-            "two thirds of all slots)",
+            "two thirds of all slots; 1 for `move-slots` without arguments in a simulated cluster "
+            "with `moves=classic`)",
             uniform(SLOTS // 8, 2 * SLOTS // 3),
         ),
         "to": Parameter(
@@ -89,6 +94,19 @@ class MoveSlots(Definition):
     effective_if = "at least one slot moved to another shard"
     sentence = "slots {first} to {last} began to migrate from {source} to {target}"
     by_hand = "Migrate the named slots, for example with CLUSTER SETSLOT and MIGRATE."
+    _is_specified = False  # by a plan or by arguments, which refer to a range of slots
+
+    def narrowed(self, given: Arguments) -> Definition:
+        narrowed = copy.copy(self)
+        narrowed._is_specified = True
+        return narrowed
+
+    def draw(self, chance: DrawContext, system: System[Any, Any]) -> Arguments:
+        sampled = super().draw(chance, system)
+        is_costly = system.env.simulated and system.target.features.migrates_slot_by_slot
+        if is_costly and system.knows_keys and not self._is_specified:
+            return {**sampled, "count": 1}
+        return sampled
 
     async def inject(
         self, system: System[Environment, MovesSlots], arguments: Arguments

@@ -44,6 +44,7 @@ class System(Generic[E_co, T_co]):  # noqa: UP046 (mypy infers no covariance for
         wiped: The transaction log's replicas that lost their data and have not been readmitted.
         borrowed: Settings and shards that a fault will restore. No other fault may change them.
         keys: The keys that clients have used so far.
+        knows_keys: The workload names the keys of its operations. Otherwise `keys` stays empty.
         failing: The processes whose disks are failing.
         moved: The nodes whose first address is dead.
         departing: The members whose removal has begun, and that have not rejoined. They are also
@@ -77,6 +78,7 @@ class System(Generic[E_co, T_co]):  # noqa: UP046 (mypy infers no covariance for
     concurrency: int | None = None
     filler_prefix: str | None = None
     injections: int = 0
+    knows_keys: bool = False
 
     @property
     def helpers(self) -> list[str]:

@@ -5,12 +5,17 @@ from __future__ import annotations
 import random
 from collections import Counter
 from pathlib import Path
+from typing import Any
+
+import pytest
 
 from harness.history.record import Plan, PlannedFault
 from harness.nemesis.move_slots import SlotMigration, migration_of_recent_key, resolve_migration
 from harness.running.building.assembly import assemble
 from harness.spec import Spec
-from harness.topology import slot_of
+from harness.topology import SLOTS, slot_of
+from harness.workloads.base import Workload
+from harness.workloads.counter import Counter as CounterWorkload
 
 MANY_KEYS = [f"key {n}" for n in range(200)]
 
@@ -30,6 +35,27 @@ def test_single_slots_follow_the_newest_keys(tmp_path: Path) -> None:
     moved = Counter(migration_of_recent_key(system, rng)[:2] for _ in range(300))
     assert moved.keys() <= {(slot, slot) for slot in map(slot_of, MANY_KEYS[100:])}
     assert max(moved, key=moved.__getitem__)[0] == slot_of(MANY_KEYS[-1])
+
+
+@pytest.mark.simulated_servers
+def test_only_unspecified_classic_migrations_in_the_simulator_take_single_slots(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def counts(plan: Plan | None = None, **fields: Any) -> set[int]:
+        fields = {"target": "cluster", "environment": "simulated", "workload": "counter", **fields}
+        spec = Spec(nemesis="move-slots", seed=1, **fields)
+        return {each.arguments["count"] for each in assemble(spec, tmp_path, plan=plan).plan.faults}
+
+    assert counts() == {1}
+    ranges = [
+        counts(environment="local"),
+        counts(options={"moves": "abandoned"}),
+        counts(target="memorydb", options={"shards": "2"}),
+        counts(fault_parameters={"move-slots": {"to": "0"}}),
+        counts(Plan(faults=(PlannedFault(fault="move-slots", at_s=1, until_s=2, arguments={}),))),
+    ]
+    monkeypatch.setattr(CounterWorkload, "keys_of", Workload.keys_of)
+    assert all(min(each) >= SLOTS // 8 for each in [*ranges, counts()])
 
 
 def test_without_keys_the_generated_range_is_used() -> None:

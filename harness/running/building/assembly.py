@@ -198,6 +198,7 @@ def build(
         any_node=any_node,
         concurrency=spec.concurrency,
         filler_prefix=None if workload.sees_all_keys else f"{prefix}filler:",
+        knows_keys=type(workload).keys_of is not Workload.keys_of,
     )
     if fixed_faults is None:
         named = list(resolved.faults.values())

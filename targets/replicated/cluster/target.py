@@ -134,6 +134,7 @@ class Cluster(Vanilla):
         self._membership = ClusterMembership(
             env, self.control, self._known, self._view, self._gossip_address
         )
+        self.migrates_slot_by_slot = migration_method == "classic"
         self._migrator = SlotMigrator(
             self.control,
             self._view.primary_of_shard,
