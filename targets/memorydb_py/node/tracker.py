@@ -125,6 +125,9 @@ class Tracker:
         """Mark the entries up to `position` as committed, and clean the keys that they changed."""
         self.committed = position
         pending, dirty = self._pending, self.dirty
+        if pending and pending[-1][0] <= position:  # every write is committed
+            pending.clear()
+            dirty.clear()
         while pending and pending[0][0] <= position:
             at, keys = pending.popleft()
             for key in keys:
