@@ -1,7 +1,7 @@
 """Compare the MemoryDB reference with redis-server, and measure its latency with a slow log.
 
-    python benchmarks/memorydb.py [--rounds 9] [--seconds 1] [--clients 200] [--earlier PYTHON]
-        [--only-set]
+    python benchmarks/memorydb.py [--rounds 9] [--seconds 1] [--clients 200 ...]
+        [--earlier PYTHON] [--only-set]
 
 One node and three log replicas run as local processes with fsync. They are compared with
 redis-server without persistence, redis-server with an fsync per write, and the reference without
@@ -24,6 +24,7 @@ import time
 from collections.abc import Callable
 from contextlib import ExitStack
 from functools import partial
+from itertools import product
 from pathlib import Path
 from typing import Any
 
@@ -132,9 +133,10 @@ def compare_throughput(folder: Path, args: argparse.Namespace) -> None:
     """
     with ExitStack() as stack:
         servers = start_servers(folder, args.earlier, stack)
-        print(f"{'':24}{'/s':>9}{'ratio':>7}{'µs':>7}{'ratio':>7}   server, log: user, system")
-        for test, pipeline in TESTS[:1] if args.only_set else TESTS:
-            load = partial(run_redis_benchmark, test=test, pipeline=pipeline, clients=args.clients)
+        print(f"{'':31}{'/s':>9}{'ratio':>7}{'µs':>7}{'ratio':>7}   server, log: user, system")
+        tests = TESTS[:1] if args.only_set else TESTS
+        for clients, (test, pipeline) in product(args.clients, tests):
+            load = partial(run_redis_benchmark, test=test, pipeline=pipeline, clients=clients)
             calibration_rates = {
                 name: load(server.port, requests=CALIBRATION_REQUESTS)
                 for name, server in servers.items()
@@ -159,8 +161,8 @@ def compare_throughput(folder: Path, args: argparse.Namespace) -> None:
                 )
                 parts = "".join(f"{each:>6.1f}" for each in us)
                 print(
-                    f"{test.upper()} -P {pipeline:<3}{name:14}{rate:>9,.0f}{rate_ratio:>7.2f}"
-                    f"{total:>7.1f}{cpu_ratio:>7.2f}  {parts}"
+                    f"{test.upper()} -c {clients:<4}-P {pipeline:<3}{name:14}{rate:>9,.0f}"
+                    f"{rate_ratio:>7.2f}{total:>7.1f}{cpu_ratio:>7.2f}  {parts}"
                 )
 
 
@@ -217,7 +219,7 @@ def main() -> None:
     parser = argparse.ArgumentParser()
     parser.add_argument("--rounds", type=int, default=9)
     parser.add_argument("--seconds", type=float, default=1.0, help="duration of each measurement")
-    parser.add_argument("--clients", type=int, default=200)
+    parser.add_argument("--clients", type=int, nargs="+", default=[200])
     parser.add_argument("--earlier", metavar="PYTHON", help="has an earlier release installed")
     parser.add_argument("--only-set", action="store_true", help="measure only unpipelined SETs")
     args = parser.parse_args()
