@@ -184,7 +184,7 @@ def read_files(paths: Sequence[Path], forms: Sequence[Format], how: ReaderOption
 
 # Patterns for the start of each format, used when the file's suffix is ambiguous.
 _START_PATTERNS: Final = (
-    ("dbcop", r'(\{(?s:.*?)"data"\s*:\s*)?\[\s*\[[\[\],\s]*\{\s*"(events|committed)"'),
+    ("dbcop", r'(\{(?s:.*)"data"\s*:\s*)?\[\s*\[[\[\],\s]*\{\s*"(events|committed)"'),
     ("jsonl", r'\{"index":'),
     ("json", r'[\[\s]*\{\s*"'),
     ("kv", r"\{.*:key\s"),
@@ -208,7 +208,8 @@ def format_of(path: Path, name: str | None) -> Format:
     Raises:
         UsageError: The format is unknown, or a table lacks a required column.
     """
-    form, text = detect_format(path, name), read_head(path)
+    text = read_head(path)
+    form = detect_format(path, name, text)
     if form is FORMATS["csv"]:
         from harness.formats import tables
 
@@ -224,12 +225,15 @@ def format_of(path: Path, name: str | None) -> Format:
     return form
 
 
-def detect_format(path: Path, name: str | None) -> Format:
+def detect_format(path: Path, name: str | None, head: str | None = None) -> Format:
     """Return the format called `name`, or detect a file's format if `name` is None.
 
     Detection uses the start of the file, or else its suffix. Raises `UsageError`.
+
+    Args:
+        head: The result of `read_head`, if the caller has it.
     """
-    text = read_head(path)
+    text = read_head(path) if head is None else head
     form = FORMATS[name or _guess_format_name(path, text)]
     if form.dialect is not None and form.dialect.own and is_foreign_json(text):
         return form._replace(dialect=Dialect())
@@ -271,6 +275,10 @@ def _guess_format_name(path: Path, text: str) -> str:
 
 def _lacks_invocations(text: str) -> bool:
     """Return whether a history has only completions, as in a list of committed transactions."""
-    words = re.findall(r":type\s+:?\"?(\w+)|\"type\"\s*:\s*\":?(\w+)", text)
-    types = {(edn or json).lower() for edn, json in words}
-    return "ok" in types and "invoke" not in types
+    has_ok = False
+    for match in re.finditer(r":type\s+:?\"?(\w+)|\"type\"\s*:\s*\":?(\w+)", text):
+        word = (match[1] or match[2]).lower()
+        if word == "invoke":
+            return False
+        has_ok |= word == "ok"
+    return has_ok

@@ -44,7 +44,7 @@ def single_line_copies(files: Sequence[Path], options: FieldOptions) -> Iterator
 def _ends_in_multiline_row(file: Path, options: FieldOptions) -> bool:
     tail = map_or_read(file)[0][-_MAX_ROW_BYTES:]
     # A line of such a row has an unpaired quote. This spares other tables a second parse.
-    if not any(line.count(b'"') % 2 for line in tail.split(b"\n")[:-1]):
+    if b'"' not in tail or not any(line.count(b'"') % 2 for line in tail.split(b"\n")[:-1]):
         return False
     with suppress(csv.Error):  # the reader has accepted the file, so the error is in its last line
         return len(_lines_by_row(file, options)[-1]) > 1

@@ -33,7 +33,7 @@ from harness.formats.transactions import parse_plume_transaction
 from harness.history import NEMESIS, Op
 from harness.history.columns import Columns, freeze
 from harness.history.compressed import WholeLines, read_decompressed, strip_compression_suffix
-from harness.history.operations import Pair
+from harness.history.operations import OpType, Pair
 from harness.history.values.strict_bool import with_strict_bools
 from harness.native import _core
 
@@ -43,7 +43,6 @@ if TYPE_CHECKING:
 # A large history is sampled in this many runs of consecutive operations, from its start to its end.
 SAMPLE_WINDOWS: Final = 8
 WINDOW_OPERATIONS: Final = 250
-_FIELDS: Final = ("time", "type", "process", "f", "value", "error")
 _json_decoder = msgspec.json.Decoder()
 
 
@@ -52,7 +51,22 @@ class _RawEvent(msgspec.Struct, gc=False):
     value: msgspec.Raw = msgspec.Raw(b"null")
 
 
+class _ForeignEvent(msgspec.Struct, gc=False):
+    """The recognized fields of another tool's event.
+
+    That tool may use the name of one of the harness's additional fields with another meaning.
+    """
+
+    type: OpType
+    process: Any
+    f: str
+    time: int = 0
+    value: Any = None
+    error: Any = None
+
+
 _event_decoder = msgspec.json.Decoder(_RawEvent)
+_foreign_event_decoder = msgspec.json.Decoder(_ForeignEvent)
 
 
 class Dialect(NamedTuple):
@@ -202,7 +216,7 @@ class LazyEventHistory(LazyHistory):
     def __init__(self, text: _core.Text, *, own: bool) -> None:
         self.text = text
         self.names = text.names
-        self._fields = None if own else _FIELDS
+        self._own, self._is_timed = own, text.is_timed
 
     def __len__(self) -> int:
         return len(self.text)
@@ -211,11 +225,11 @@ class LazyEventHistory(LazyHistory):
         found = self.text.fields
         others = [name for name in found if name not in (*JEPSEN_FIELDS, JEPSEN_EXCEPTION)]
         others = [name for name in others if not field_names.is_metadata(name)]
-        if not self or (others and self._fields is None):
+        if not self or (others and self._own):
             return None
         if any(map(field_names.version_kind, found)):
             return None  # any write may have a version as its condition
-        if self._fields is None and self._has_other_written_values():
+        if self._own and self._has_other_written_values():
             return None
         events: dict[int, bytes] = {}
         windows = sample_windows(len(self) if others else 1)
@@ -257,19 +271,18 @@ class LazyEventHistory(LazyHistory):
         )
 
     def _decode_op(self, event: bytes, index: int) -> Op:
-        fields = _json_decoder.decode(event)
-        # Keep only the fields that were recognized: another tool may use the name of one of the
-        # harness's additional fields with another meaning.
-        if self._fields is not None:
-            fields = {name: fields[name] for name in self._fields if name in fields}
-            fields["process"] = parse_process(fields["process"])
-            error = fields.pop("error", None)
-            if error is not None and fields["type"] != "invoke":
-                fields["error"] = str(error)
-        fields["index"] = index
-        if not self.text.is_timed or "time" not in fields:
-            fields["time"] = 0 if self.text.is_timed else index
-        op = msgspec.convert(fields, Op)
+        if self._own:
+            fields = _json_decoder.decode(event)
+            time = fields.get("time", 0) if self._is_timed else index
+            op = msgspec.convert(fields | {"index": index, "time": time}, Op)
+        else:
+            e = _foreign_event_decoder.decode(event)
+            process = parse_process(e.process)
+            if process is None:
+                raise _core.Unusual("the process is neither a number nor a name")
+            error = None if e.error is None or e.type == "invoke" else str(e.error)
+            time = e.time if self._is_timed else index
+            op = Op(index, time, e.type, process, e.f, e.value, error)
         if op.process != NEMESIS:
             op.value = with_strict_bools(op.value)
         return op

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import re
 import tomllib
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
+from functools import cached_property
 from pathlib import Path
 from typing import Final, Literal, Self, get_args
 
@@ -79,14 +80,34 @@ class ViolationType(str):
         return f"{count:,} {(self.one if count == 1 else '') or self.many}"
 
 
-_TABLE: Final = tomllib.loads(Path(__file__).with_name("table.toml").read_text(encoding="utf-8"))
-TYPES: Final[Mapping[str, ViolationType]] = {
-    id: ViolationType(id, **entry) for id, entry in _TABLE["types"].items()
-}
-# If several types share a `kind` text, it stands for the first of them.
-_BY_KIND: Final = {each.kind: each for each in reversed([*TYPES.values()])} | {
-    kind: TYPES[id] for kind, id in _TABLE["other-kinds"].items()
-}
+class _Types(Mapping[str, ViolationType]):
+    """The types by id. Each is parsed on first use, because a check of a file needs only one."""
+
+    def __init__(self, text: str) -> None:
+        self._head, *parts = re.split(r"\n\[types\.([\w-]+)\]\n", text)
+        self._sections = dict(zip(parts[::2], parts[1::2], strict=True))
+        self._parsed: dict[str, ViolationType] = {}
+
+    def __getitem__(self, id: str) -> ViolationType:
+        if id not in self._parsed:
+            self._parsed[id] = ViolationType(id, **tomllib.loads(self._sections[id]))
+        return self._parsed[id]
+
+    def __iter__(self) -> Iterator[str]:
+        return iter(self._sections)
+
+    def __len__(self) -> int:
+        return len(self._sections)
+
+    @cached_property
+    def by_kind(self) -> Mapping[str, ViolationType]:
+        """The types by their `kind` text. If several types share one, it stands for the first."""
+        others = tomllib.loads(self._head)["other-kinds"]
+        found = {each.kind: each for each in reversed([*self.values()])}
+        return found | {kind: self[id] for kind, id in others.items()}
+
+
+TYPES: Final = _Types(Path(__file__).with_name("table.toml").read_text(encoding="utf-8"))
 
 
 def type_of(kind: str, id: str = "") -> ViolationType:
@@ -94,7 +115,7 @@ def type_of(kind: str, id: str = "") -> ViolationType:
 
     A user's check can report kinds that the table lacks. Their id is derived from the kind.
     """
-    known = TYPES.get(id) if id else _BY_KIND.get(kind)
+    known = TYPES.get(id) if id else TYPES.by_kind.get(kind)
     return known or ViolationType(id or slug(kind) or kind, kind)
 
 

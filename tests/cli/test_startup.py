@@ -65,7 +65,7 @@ def test_check_imports_only_the_selected_checker(
             for kind in ("invoke", "ok")
         )
     )
-    modules = imported_by("check", "--model", model, str(file))
+    modules = imported_by("check", "--model", model, str(file), str(file))
     assert f"harness.checkers.{used}" in modules
     assert modules & {*UNUSED_BY_CHECK, f"harness.checkers.{unused}"} == set()
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import tomllib
 from pathlib import Path
 
 import pytest
@@ -63,3 +64,12 @@ def test_advice_takes_its_options_from_the_record_and_not_from_its_text() -> Non
 
 def test_advice_of_earlier_releases_has_its_options_in_the_text() -> None:
     assert options_of("Try --option lease-ms=5 --option b=1.5.") == {"lease-ms": "5", "b": "1.5"}
+
+
+def test_parsing_each_type_alone_equals_parsing_the_table() -> None:
+    whole = tomllib.loads((Path(harness.__file__).parent / "violations/table.toml").read_text())[
+        "types"
+    ]
+    assert list(TYPES) == list(whole)
+    for id, entry in whole.items():
+        assert {name: getattr(TYPES[id], name) for name in entry} == entry

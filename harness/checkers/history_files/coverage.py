@@ -10,7 +10,7 @@ from collections.abc import Callable, Sequence
 from itertools import chain, islice
 from typing import Final
 
-from harness.formats.lazy_history import sample_windows
+from harness.formats.lazy_history import LazyEventHistory, sample_windows
 from harness.history.fault_timeline import FaultSpan
 from harness.history.operations import Pair
 from harness.wording.sentences import format_count
@@ -25,10 +25,8 @@ MIN_LONG_TAIL: Final = 50
 def gaps(pairs: Sequence[Pair], faults: Callable[[], Sequence[FaultSpan]]) -> list[str]:
     """Return a clause for each gap. `faults` is called only if the last operations failed."""
     found = []
-    if _is_sample_sparse(pairs):
-        successes = sum(pair.type == "ok" for pair in pairs)
-        if successes < MIN_SUCCESSFUL_SHARE * len(pairs):
-            found.append(f"only {successes:,} of {format_count(len(pairs), 'operation')} succeeded")
+    if (successes := _rare_successes(pairs)) is not None:
+        found.append(f"only {successes:,} of {format_count(len(pairs), 'operation')} succeeded")
     if 0 < (tail := _unsuccessful_tail(pairs)) < len(pairs):
         last_success, last = pairs[len(pairs) - tail - 1].invoke, pairs[len(pairs) - 1].invoke
         later = (each for each in faults() if last_success.time <= each.began < last.time)
@@ -39,7 +37,18 @@ def gaps(pairs: Sequence[Pair], faults: Callable[[], Sequence[FaultSpan]]) -> li
 
 def may_have_gaps(pairs: Sequence[Pair]) -> bool:
     """Return whether `gaps` may find a gap in a long history."""
-    return _is_sample_sparse(pairs) or _unsuccessful_tail(pairs) >= MIN_LONG_TAIL
+    return _rare_successes(pairs) is not None or _unsuccessful_tail(pairs) >= MIN_LONG_TAIL
+
+
+def _rare_successes(pairs: Sequence[Pair]) -> int | None:
+    """Return the number of successful operations, or None if there are enough."""
+    if isinstance(pairs, LazyEventHistory):
+        successes = pairs.text.successes
+    elif _is_sample_sparse(pairs):
+        successes = sum(pair.type == "ok" for pair in pairs)
+    else:
+        return None
+    return successes if successes < MIN_SUCCESSFUL_SHARE * len(pairs) else None
 
 
 def _is_sample_sparse(pairs: Sequence[Pair]) -> bool:

@@ -27,13 +27,14 @@ from harness.checkers.history_files.assumed_values import (
 )
 from harness.checkers.history_files.initial_values import apparent_initial_values
 from harness.checkers.history_files.loading import HistoryUnderCheck
-from harness.checkers.history_files.named_models import MODEL_ERRORS
-from harness.checkers.model_names import LOG_MODELS, WEAK_MODELS
+from harness.checkers.history_files.named_models import MODEL_ERRORS, takes_initial
+from harness.checkers.model_names import ALL_MODELS, LOG_MODELS, WEAK_MODELS
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.checkers.witness import Witness, has_unwritten_value, witnesses
 from harness.errors import HistoryError, UsageError
 from harness.formats import export_marks
 from harness.formats.layout import AlternativeMapping, Assumption, FieldOptions, assuming
+from harness.formats.lazy_history import LazyEventHistory
 from harness.history.columns import freeze
 from harness.history.operations import Op, Pair
 from harness.history.schema.reasons import Reason
@@ -111,7 +112,11 @@ def _relevant_pairs(
         return None
     pairs = subject.pairs
     if max(witness.operations) <= pairs[min(len(pairs), MAX_OPERATIONS) - 1].invoke.index:
-        return pairs[:MAX_OPERATIONS]
+        # Every cause other than an initial value converts strings.
+        lacks_strings = isinstance(pairs, LazyEventHistory) and not pairs.text.has_strings(
+            MAX_OPERATIONS
+        )
+        return () if lacks_strings and not _may_take_initial(subject) else pairs[:MAX_OPERATIONS]
     if subject.ours:
         return None
     shown = subject.pairs_at(witness.operations)
@@ -268,6 +273,8 @@ def _numeric_string_among_numbers(values: Sequence[Any]) -> str | None:
 
 
 def _other_initial_values(subject: HistoryUnderCheck, pairs: Sequence[Pair]) -> Iterator[_Cause]:
+    if not _may_take_initial(subject):
+        return
     values, listed = apparent_initial_values(subject, pairs), subject.how.initial_per_key or {}
     is_open = not _knows_initial_values(subject)
 
@@ -286,6 +293,11 @@ def _other_initial_values(subject: HistoryUnderCheck, pairs: Sequence[Pair]) -> 
         yield cause(f"the initial value is {format_value(value)}", "initial", value)
     if values and None not in values:
         yield cause("keys have their own initial values", "initial_per_key", {**listed, **values})
+
+
+def _may_take_initial(subject: HistoryUnderCheck) -> bool:
+    model = subject.how.model
+    return model in (ALL_MODELS, *WEAK_MODELS) or takes_initial(model)
 
 
 def _appends(pairs: Sequence[Pair]) -> bool:

@@ -68,23 +68,27 @@ def measure(pairs: Sequence[Pair], layout: Layout, *, keyed: bool) -> TiedTimes 
 
 
 def _count(pairs: Iterable[Pair], layout: Layout, keyed: bool) -> _Counts:
-    keys: Counter[Hashable] = Counter()
-    instants: defaultdict[int, _Instant] = defaultdict(_Instant)
+    operations = []
+    processes: defaultdict[int, set[int | str]] = defaultdict(set)
     for pair in pairs:
         if pair.done is None or pair.done.type != "ok":
             continue
         value = pair.invoke.value
         key = freeze(value[0]) if keyed and type(value) is list and value else None
-        keys[key] += 1
         start, end = (0, 0) if layout.has_one_time else (pair.invoke.time, pair.done.time)
-        instants[start].starts[key] += 1
-        instants[end].ends[key] += 1
-        instants[start].processes.add(pair.invoke.process)
-        instants[end].processes.add(pair.invoke.process)
-        if start == end:
-            instants[start].whole[key] += 1
+        operations.append((key, start, end))
+        processes[start].add(pair.invoke.process)
+        processes[end].add(pair.invoke.process)
     # If a timestamp has the events of a single process, the reader keeps their order.
-    tied = [each for each in instants.values() if len(each.processes) > 1]
+    instants = {time: _Instant() for time, each in processes.items() if len(each) > 1}
+    for key, start, end in operations:
+        if start in instants:
+            instants[start].starts[key] += 1
+            if start == end:
+                instants[start].whole[key] += 1
+        if end in instants:
+            instants[end].ends[key] += 1
+    keys, tied = Counter(key for key, _, _ in operations), instants.values()
     return _Counts(
         keys.total(),
         sum(each.whole.total() for each in tied if each.starts.total() >= MIN_TIED_OPERATIONS),
@@ -100,7 +104,6 @@ class _Instant:
         self.starts: Counter[Hashable] = Counter()
         self.ends: Counter[Hashable] = Counter()
         self.whole: Counter[Hashable] = Counter()
-        self.processes: set[int | str] = set()
 
     def unordered_pairs(self) -> int:
         """Return the number of pairs on one key in which one operation ends as the other starts."""

@@ -107,6 +107,8 @@ class ColumnEntries(KeyEntries):
 
     @cached_property
     def names(self) -> frozenset[str]:
+        if len(self) == len(self._columns):
+            return frozenset(self._columns.names)
         return frozenset(self._columns.names[f] for f in set(self._column("f")))
 
     def involving(

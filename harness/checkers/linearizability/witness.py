@@ -8,7 +8,6 @@ from __future__ import annotations
 from collections.abc import Hashable, Sequence
 from typing import Any, NamedTuple
 
-from harness.checkers.linearizability import dependencies
 from harness.checkers.linearizability.diagnosis import Diagnoser, Timeline, prefix_text
 from harness.checkers.linearizability.entry import Entry
 from harness.checkers.linearizability.key_history import KeyHistory
@@ -19,7 +18,6 @@ from harness.checkers.linearizability.operation_text import (
 from harness.checkers.linearizability.prefixes import Prefix, longest_prefixes
 from harness.checkers.linearizability.shrink import Core, shrink_to_core
 from harness.checkers.ranking import Priority, Ranking
-from harness.checkers.stale_or_lost import refine_diagnosis
 from harness.checkers.witness import Diagnosis, Order, Witness
 from harness.history.columns import OPEN
 from harness.history.operations import Pair
@@ -71,7 +69,11 @@ def _build_witness(
 
 
 def _refined(diagnosis: Diagnosis, recorded: Recorded | None) -> Diagnosis:
-    return diagnosis if recorded is None else refine_diagnosis(diagnosis, recorded)[0]
+    if recorded is None:
+        return diagnosis
+    from harness.checkers.stale_or_lost import refine_diagnosis  # a file needs no code for runs
+
+    return refine_diagnosis(diagnosis, recorded)[0]
 
 
 def _operation_as_json(e: Entry, stuck: bool) -> dict[str, Any]:
@@ -133,6 +135,8 @@ def witness_of_transactions(
     `entries` are all transactions of one key, each with its `pair` set. The counterexample shows
     the transactions as they were recorded.
     """
+    from harness.checkers.linearizability import dependencies  # loads the isolation checker
+
     involved, anomaly = dependencies.find_conflicting_transactions(entries, model)
     outcome = dependencies.decide(involved, model)
     if outcome is not None and outcome.valid is False:

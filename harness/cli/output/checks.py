@@ -214,12 +214,14 @@ def _with_file(row: Row, text: str) -> str:
 
 
 def _format_verdict_totals(rows: Sequence[Row]) -> str:
-    from harness.judging.application_result import format_result_counts
-
     verdicts = [row.verdict for row in rows]
     counts = ", ".join(f"{verdicts.count(word)} {word}" for word in dict.fromkeys(sorted(verdicts)))
     labels = Counter(row.results.application.label for row in rows if row.results.application)
-    return f"{len(rows)} histories: {counts}{format_result_counts(labels)}"
+    if labels:  # only runs have applications, and importing their code would slow down files
+        from harness.judging.application_result import format_result_counts
+
+        counts += format_result_counts(labels)
+    return f"{len(rows)} histories: {counts}"
 
 
 def print_table(rows: Sequence[Row]) -> None:

@@ -15,6 +15,8 @@ from harness.checkers.history_files.check import HistoryFileOptions, check_file
 from harness.checkers.linearizability import key_entries, shrink
 from harness.checkers.linearizability.entry import Entry
 from harness.checkers.linearizability.key_entries import ColumnEntries, KeyEntries
+from harness.cli import run_command
+from harness.formats import edn
 from harness.formats.lazy_history import LazyEventHistory
 from harness.history import Op, Pair
 from harness.history.columns import OPEN, columns_of, freeze, rows_by_key
@@ -112,6 +114,23 @@ def test_a_read_long_after_the_search_was_refuted_is_found_without_the_operation
     write_steps(tmp_path / "h.jsonl", steps, keyed=False)
     assert violation_in(tmp_path / "h.jsonl", keyed=False)["id"] == "stale-read"
     assert decoded["entry_of"] < len(repeated)
+
+
+def test_ordinary_jepsen_histories_are_checked_without_decoding_them(
+    tmp_path: Path, decoded: Counter[str], capsys: pytest.CaptureFixture[str]
+) -> None:
+    steps = [("read", None, "ok"), *rounds(range(600))]
+    events = (
+        f"{{:type :{type}, :process 0, :f :{f}, :value {edn.write(value)}}}\n"
+        for f, value, outcome in steps
+        for type in ("invoke", outcome)
+    )
+    text = "".join(events)
+    for name in ("a.edn", "b.edn"):
+        (tmp_path / name).write_text(text)
+    assert run_command(["check", "--model", "cas-register", str(tmp_path)]) == 0
+    assert capsys.readouterr().out.count(" 1801") == 2  # the read of nil was checked too
+    assert 0 < decoded["pair"] < MAX_DECODED
 
 
 def linearizable_entries(rng: random.Random) -> list[Entry]:
