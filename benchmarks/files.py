@@ -1,4 +1,4 @@
-"""Measure the CPU time and memory of `harness check` on large history files.
+"""Measure the CPU time and memory of `harness check` on history files.
 
     python benchmarks/files.py [--operations 1000000] [--transactions 2400000]
                                [--only PATTERN] [--rounds 3]
@@ -19,9 +19,11 @@ the medians and the peer's CPU time divided by that of the harness.
   from `isolation.py`, in Plume's format. Each transaction counts as one operation.
 - Porcupine (see `peer.py`) runs on one thread. It reads the same JSON Lines as the harness, or
   lines of seven integers. Written values are unique. Porcupine's memory is quadratic in the
-  operations of a key, so the history of one key is limited to `MAX_OPERATIONS_ON_ONE_KEY`.
+  operations of a key, so the history of one key is limited to `MAX_OPERATIONS_ON_ONE_KEY`. For a
+  folder of Jepsen histories in EDN, it starts once for each file, and gets the same events.
 - https://github.com/solarrabbit99/fastlin reads a stack, a queue or a priority queue in its own
-  format, and the harness reads CSV with the same operations and their clients.
+  format, and the harness reads CSV with the same operations and their clients. Each history is also
+  checked with each violation of `container_files.py`.
 - https://github.com/CzxingcHen/VeriStrong (see `veristrong.py`) reads the histories in FOLDER,
   which is `history` in its repository.
 """
@@ -30,29 +32,34 @@ from __future__ import annotations
 
 import argparse
 import itertools
+import json
 import re
 import tempfile
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import NamedTuple
 
+import container_files
 import file_shapes
 import isolation
 import veristrong
 import violations
 from file_shapes import FUNCTION_NAMES
 from histories import (
+    CAS,
     NEVER_COMPLETED,
     NO_VALUE,
     READ,
     RegisterHistory,
-    generate_container_history,
     generate_register_history,
 )
+from msgspec.structs import replace
 from peer import Porcupine, write_porcupine_history
 from process_cost import HARNESS, medians, time_process
 
+from harness.formats import edn
 from harness.history import Op, encode
+from harness.history.operations import OpType
 
 # The harness's name for each of AWDIT's isolation levels.
 AWDIT_LEVELS = {
@@ -61,31 +68,7 @@ AWDIT_LEVELS = {
     "causal": "causal",
 }
 MAX_OPERATIONS_ON_ONE_KEY = 100_000
-CONTAINER_CLIENTS = 16
-
-
-class Container(NamedTuple):
-    """The names of one container in both programs.
-
-    Attributes:
-        goes_next: The argument of `generate_container_history`.
-        functions: The harness's names for an insertion and a removal.
-    """
-
-    goes_next: str
-    model: str
-    functions: tuple[str, str]
-    fastlin_type: str
-    fastlin_functions: tuple[str, str]
-
-
-CONTAINERS = (
-    Container("last", "stack", ("push", "pop"), "stack", ("push", "pop")),
-    Container("first", "fifo-queue", ("enqueue", "dequeue"), "queue", ("enq", "deq")),
-    Container(
-        "least", "priority-queue", ("insert", "remove-min"), "priorityqueue", ("insert", "poll")
-    ),
-)
+FOLDER_FILES, FOLDER_OPERATIONS = 20, 2_000
 
 
 def history_events(history: RegisterHistory) -> Iterator[Op]:
@@ -180,17 +163,20 @@ def compare_violations(args: argparse.Namespace, folder: Path) -> None:
 
 
 class Comparison(NamedTuple):
-    """One valid history, and the commands with which the harness and a peer check it.
+    """One history or folder, and the commands with which the harness and a peer check it.
 
     Attributes:
         arguments: The arguments of `harness check`.
-        valid: The start of the line with which the peer reports a valid history.
+        peer: The peer's command for each file.
+        verdict: The start of the line with which the peer reports the expected verdict.
+        code: The expected exit code of the harness.
     """
 
     name: str
     arguments: Sequence[str | Path]
-    peer: Sequence[str | Path]
-    valid: str
+    peer: Sequence[Sequence[str | Path]]
+    verdict: str
+    code: int = 0
 
 
 def awdit_comparisons(program: str, count: int, folder: Path) -> Iterator[Comparison]:
@@ -200,7 +186,7 @@ def awdit_comparisons(program: str, count: int, folder: Path) -> Iterator[Compar
         yield Comparison(
             f"AWDIT, {count:,} transactions, {theirs}",
             ["--model", ours, path],
-            [program, "check", "--stack-size", "4096", "--isolation", theirs, path],
+            [[program, "check", "--stack-size", "4096", "--isolation", theirs, path]],
             "Consistent",
         )
 
@@ -228,50 +214,98 @@ def porcupine_comparisons(args: argparse.Namespace, folder: Path) -> Iterator[Co
                 f"Porcupine, {count:,} operations, {keys:,} {'keys' if keys > 1 else 'key'}, "
                 f"{clients} clients, {form}",
                 ["--model", "register", *(["--independent"] if keys > 1 else []), events],
-                porcupine.command(path, 0),  # a busy machine would exceed a wall-clock limit
+                [porcupine.command(path, 0)],  # a busy machine would exceed a wall-clock limit
                 "Ok",
             )
 
 
-def write_container(ours: Path, theirs: Path, container: Container, count: int, seed: int) -> None:
-    """Write one history of a container as CSV, and in fastlin's format.
+def jepsen_events(history: RegisterHistory) -> Iterator[Op]:
+    """Yield the events of a history of keyed compare-and-sets, with failures and timeouts."""
+    events = []
+    columns = history.process, history.call, history.ret, history.key, history.f
+    results = history.a, history.b, history.swapped
+    for process, call, ret, key, f, a, b, swapped in zip(
+        *(each.tolist() for each in (*columns, *results)), strict=True
+    ):
+        name, value = FUNCTION_NAMES[f], [a, b] if f == CAS else None if a == NO_VALUE else a
+        events.append(Op(0, 2 * call, "invoke", process, name, [key, None if f == READ else value]))
+        if ret == NEVER_COMPLETED:
+            events.append(Op(0, 2 * call + 1, "info", process, name, [key, value], "timeout"))
+        else:
+            outcome: OpType = "fail" if f == CAS and not swapped else "ok"
+            events.append(Op(0, 2 * ret, outcome, process, name, [key, value]))
+    for index, op in enumerate(sorted(events, key=lambda op: op.time)):
+        yield replace(op, index=index, time=op.time * 100_003)
 
-    All times differ, because the programs treat intervals that touch differently. The priority
-    queue of fastlin removes the greatest value, so it gets the values in reverse order.
-    """
-    history = generate_container_history(count, CONTAINER_CLIENTS, container.goes_next, seed=seed)
-    columns = history.process, history.kind, history.value, history.call + 1, history.ret + 1
-    with ours.open("w") as table, theirs.open("w") as log:
-        table.write("client,op,value,start,end\n")
-        log.write(f"# {container.fastlin_type}\n")
-        for client, kind, value, start, end in zip(*(c.tolist() for c in columns), strict=True):
-            is_empty = value == NO_VALUE
-            cell = "" if is_empty else value
-            table.write(f"{client},{container.functions[kind]},{cell},{start},{end}\n")
-            number = -1 if is_empty else count - value if container.goes_next == "least" else value
-            log.write(f"{container.fastlin_functions[kind]} {number} {start} {end}\n")
+
+def write_folders(ours: Path, theirs: Path, seed: int) -> None:
+    """Write ordinary Jepsen histories as EDN, and for Porcupine in both of its formats."""
+    for number in range(FOLDER_FILES):
+        history = generate_register_history(
+            FOLDER_OPERATIONS,
+            5,
+            keys=8,
+            values=5,
+            writes=0.25,
+            swaps=0.25,
+            unknown=0.02,
+            seed=seed * FOLDER_FILES + number,
+        )
+        events = list(jepsen_events(history))
+        (ours / f"{number}.edn").write_text(
+            "".join(
+                f"{{:index {op.index}, :time {op.time}, :type :{op.type}, :process {op.process}, "
+                f":f :{op.f}, :value {edn.write(op.value)}"
+                f"{f', :error :{op.error}' if op.error else ''}}}\n"
+                for op in events
+            )
+        )
+        (theirs / f"{number}.jsonl").write_bytes(b"".join(encode(op) + b"\n" for op in events))
+        write_porcupine_history(theirs / f"{number}.txt", history)
+
+
+def folder_comparisons(args: argparse.Namespace, folder: Path) -> Iterator[Comparison]:
+    porcupine, ours, theirs = Porcupine(args.porcupine), folder / "jepsen", folder / "porcupine"
+    ours.mkdir()
+    theirs.mkdir()
+    isolation.run_in_subprocess(write_folders, ours, theirs, args.seed)
+    for form, pattern in (("JSON Lines", "*.jsonl"), ("integers", "*.txt")):
+        yield Comparison(
+            f"Porcupine, a folder of {FOLDER_FILES} files of {FOLDER_OPERATIONS:,} operations, "
+            f"{form}",
+            ["--model", "cas-register", "--independent", ours],
+            [porcupine.command(path, 0) for path in theirs.glob(pattern)],
+            "Ok",
+        )
 
 
 def fastlin_comparisons(args: argparse.Namespace, folder: Path) -> Iterator[Comparison]:
-    ours, theirs = folder / "history.csv", folder / "history.log"
-    for container in CONTAINERS:
+    valid, invalid = (
+        container_files.Files(folder / f"{stem}.csv", folder / f"{stem}.log")
+        for stem in ("valid", "invalid")
+    )
+    changes = folder / "changes.json"
+    for container in container_files.CONTAINERS:
         isolation.run_in_subprocess(
-            write_container, ours, theirs, container, args.operations, args.seed
+            container_files.write_valid, valid, changes, container, args.operations, args.seed
         )
-        yield Comparison(
-            f"fastlin -x, {args.operations:,} operations, {container.model}",
-            ["--model", container.model, ours],
-            [args.fastlin, "-x", theirs],
-            "1",
-        )
+        name = f"fastlin -x, {args.operations:,} operations, {container.model}"
+        model = "--model", container.model
+        yield Comparison(name, [*model, valid.ours], [[args.fastlin, "-x", valid.theirs]], "1")
+        for violation, replaced in json.loads(changes.read_text()).items():
+            if re.search(args.only, full_name := f"{name}, {violation}"):
+                container_files.write_invalid(valid, invalid, replaced)
+                peer: list[str | Path] = [args.fastlin, "-x", invalid.theirs]
+                yield Comparison(full_name, [*model, invalid.ours], [peer], "0", code=1)
 
 
 def print_comparison(comparison: Comparison, rounds: int) -> None:
     """Print the median CPU time and memory of alternating runs of the harness and a peer."""
     ours, peer = [], []
     for _ in range(rounds):
-        ours.append(time_process([HARNESS, "check", *comparison.arguments]))
-        peer.append(time_process(comparison.peer, begins=comparison.valid))
+        ours.append(time_process([HARNESS, "check", *comparison.arguments], comparison.code))
+        costs = [time_process(each, begins=comparison.verdict) for each in comparison.peer]
+        peer.append((sum(seconds for seconds, _ in costs), max(mb for _, mb in costs)))
     (our_s, our_mb), (peer_s, peer_mb) = medians(ours), medians(peer)
     print(
         f"{comparison.name}: harness {our_s:.3f} s, {our_mb:.0f} MB; peer {peer_s:.3f} s, "
@@ -283,6 +317,7 @@ def print_comparison(comparison: Comparison, rounds: int) -> None:
 def compare_with_peers(args: argparse.Namespace, folder: Path) -> None:
     comparisons = itertools.chain(
         awdit_comparisons(args.awdit, args.operations, folder) if args.awdit else (),
+        folder_comparisons(args, folder) if args.porcupine else (),
         porcupine_comparisons(args, folder) if args.porcupine else (),
         fastlin_comparisons(args, folder) if args.fastlin else (),
     )

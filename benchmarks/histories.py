@@ -181,25 +181,52 @@ def generate_container_history(
                 if goes_next == "first"
                 else contents.pop()
             )
-    value = np.array(values, np.int64)
-    valid = swapped_at is None
-    if swapped_at is not None:
-        inserted = np.full(n, n, np.int64)
-        inserted[value[kind == INSERT]] = np.flatnonzero(kind == INSERT)
-        taken = np.flatnonzero((kind == REMOVE) & (value != NO_VALUE))
-        for at in range(int(len(taken) * swapped_at), len(taken)):
-            a, earlier = taken[at], taken[max(0, at - 100 * clients) : at]
-            # From this time on, the value is certainly in the container.
-            since = ret[inserted[value[a]]]
-            others = earlier[(call[earlier] > since) & (ret[earlier] < call[a])]
-            insertions = inserted[value[others]]
-            above = (call[insertions] > since) & (ret[insertions] < call[others])
-            others = others[above if goes_next == "last" else ret[insertions] < since]
-            if len(others) and (goes_next != "least" or value[others[-1]] < value[a]):
-                value[a], value[others[-1]] = value[others[-1]], value[a]
-                break
     call, ret = _times_to_event_indices(call, ret)
-    return ContainerHistory(order // per_client, call, ret, kind, value, goes_next, valid)
+    history = ContainerHistory(
+        order // per_client, call, ret, kind, np.array(values, np.int64), goes_next
+    )
+    if swapped_at is not None:
+        for row, result in swapped_results(history, swapped_at).items():
+            history.value[row], history.valid = result, False
+    return history
+
+
+def _removals(history: ContainerHistory) -> tuple[np.ndarray, np.ndarray]:
+    """Return the rows of the removals that returned a value, and the rows of those insertions."""
+    inserts = np.flatnonzero(history.kind == INSERT)
+    row_by_value = np.zeros(len(history), np.int64)
+    row_by_value[history.value[inserts]] = inserts
+    taken = np.flatnonzero((history.kind == REMOVE) & (history.value != NO_VALUE))
+    return taken, row_by_value[history.value[taken]]
+
+
+def settled_removal(history: ContainerHistory, at: float) -> int:
+    """Return the first removal, after the fraction `at`, whose value was certainly inside."""
+    taken, inserted = _removals(history)
+    settled = taken[history.ret[inserted] < history.call[taken]]
+    return int(settled[int(len(settled) * at)])
+
+
+def swapped_results(history: ContainerHistory, at: float) -> dict[int, int]:
+    """Return new results, by row, for two removals after the fraction `at` of all removals.
+
+    Their values were in the container together, so the swap is a violation. Raises ValueError if
+    there are no such removals.
+    """
+    call, ret, value = history.call, history.ret, history.value
+    taken, inserted = _removals(history)
+    window = 100 * (int(history.process.max()) + 1)
+    for i in range(int(len(taken) * at), len(taken)):
+        a, recent = taken[i], slice(max(0, i - window), i)
+        others, insertions = taken[recent], inserted[recent]
+        since = ret[inserted[i]]  # from this time on, the value is certainly in the container
+        above = (call[insertions] > since) & (ret[insertions] < call[others])
+        below = ret[insertions] < call[inserted[i]]
+        precede = above if history.goes_next == "last" else below
+        others = others[(call[others] > since) & (ret[others] < call[a]) & precede]
+        if len(others) and (history.goes_next != "least" or value[others[-1]] < value[a]):
+            return {int(a): int(value[others[-1]]), int(others[-1]): int(value[a])}
+    raise ValueError("no results could be swapped")
 
 
 def _fill_read_results(effect: np.ndarray, f: np.ndarray, key: np.ndarray, a: np.ndarray) -> None:

@@ -1,7 +1,7 @@
 // Times Porcupine on a history of registers: driver FILE LIMIT_SECONDS.
 // Prints "RESULT SECONDS PEAK_KB".
 //
-// A FILE that ends in .jsonl has the harness's events, with reads and writes of integers. Any other
+// A FILE that ends in .jsonl has the harness's events, on registers of integers. Any other
 // has one line of "call ret key f a b swapped" for each operation. A ret of -1 is an unknown outcome;
 // f is 0 to read a, 1 to write a, and 2 to compare with a and set b; -1 is the initial value.
 package main
@@ -27,7 +27,7 @@ type answer struct {
 	seen           int
 }
 
-var functions = map[string]int{"read": 0, "write": 1}
+var functions = map[string]int{"read": 0, "write": 1, "cas": 2}
 
 var register = porcupine.Model{
 	Partition: byKey,
@@ -76,19 +76,28 @@ func readEvents(lines *bufio.Scanner) []porcupine.Operation {
 		Process int
 		Value   interface{}
 	}
-	var pair [2]int          // the key and the value
-	var target interface{}   // the part of pair that the field "value" holds
-	pending := map[int]int{} // the index in history of each process's operation
+	var pair, swap [2]int              // the key and the value; the old and the new value of a cas
+	var target, swapTarget interface{} // the parts of these that the field "value" holds
+	pending := map[int]int{}           // the index in history of each process's operation
+	failed := map[int]bool{}           // by index in history
+	cas := []byte(`"cas"`)
 	for lines.Scan() {
 		if target == nil {
-			target = &pair[1]
+			target, swapTarget = &pair[1], &swap
 			if bytes.Contains(lines.Bytes(), []byte(`"value":[`)) {
-				target = &pair
+				target, swapTarget = &pair, &[2]interface{}{&pair[0], &swap}
 			}
 		}
 		pair, event.Value = [2]int{0, -1}, target // null leaves an integer unchanged
+		isSwap := bytes.Contains(lines.Bytes(), cas)
+		if isSwap {
+			event.Value = swapTarget
+		}
 		if err := json.Unmarshal(lines.Bytes(), &event); err != nil {
 			panic(err)
+		}
+		if isSwap {
+			pair[1] = swap[0]
 		}
 		f, isKnown := functions[event.F]
 		switch {
@@ -98,17 +107,29 @@ func readEvents(lines *bufio.Scanner) []porcupine.Operation {
 				ClientId: event.Process,
 				Call:     event.Time,
 				Return:   math.MaxInt64,
-				Input:    asked{key: pair[0], f: f, a: pair[1]},
+				Input:    asked{key: pair[0], f: f, a: pair[1], b: swap[1]},
 				Output:   answer{},
 			})
 		case isKnown && event.Type == "ok":
 			op := &history[pending[event.Process]]
-			op.Return, op.Output = event.Time, answer{known: true, seen: pair[1]}
+			op.Return, op.Output = event.Time, answer{known: true, swapped: true, seen: pair[1]}
+		case isKnown && event.Type == "fail":
+			failed[pending[event.Process]] = true
+		case isKnown && event.Type == "info": // the operation stays open
 		default:
 			panic("unsupported event: " + lines.Text())
 		}
 	}
-	return history
+	if len(failed) == 0 {
+		return history
+	}
+	kept := history[:0]
+	for i, op := range history {
+		if !failed[i] {
+			kept = append(kept, op)
+		}
+	}
+	return kept
 }
 
 func readIntegers(lines *bufio.Scanner) []porcupine.Operation {
