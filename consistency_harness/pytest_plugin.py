@@ -174,8 +174,9 @@ def _run_in_fork(
         config.stash[WARM_PROCESS] = warm.WarmProcess(command)
         config.add_cleanup(config.stash[WARM_PROCESS].close)
     requests = config.stash[WARM_PROCESS].connect(env)
-    process: subprocess.CompletedProcess[str] | None
-    process = warm.run_forked(requests, args, config.rootpath, env)
+    process: subprocess.CompletedProcess[str] | None = warm.run_forked(
+        requests, args, config.rootpath, env
+    )
     return process
 
 
