@@ -49,13 +49,13 @@ def main() -> None:
         from harness.inputs.search_path import move_user_paths_last
 
         move_user_paths_last()
-        from harness.lifeline import interrupt_at_eof
-
-        interrupt_at_eof()
         from harness.inputs.lazy_imports import import_lazily, may_import_lazily
 
         if may_import_lazily(sys.argv[1:]):
             import_lazily()
+        from harness.lifeline import interrupt_at_eof
+
+        interrupt_at_eof()
         from harness.cli import run_command
 
         code = run_command(sys.argv[1:], after_imports=_resume_collection)
