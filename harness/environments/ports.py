@@ -16,8 +16,7 @@ import signal
 import socket
 import sys
 import tempfile
-from collections.abc import Iterable
-from itertools import chain
+from collections.abc import Iterable, Iterator
 from pathlib import Path
 
 from harness.errors import EnvironmentFailed
@@ -35,6 +34,7 @@ class PortReservations:
 
     def __init__(self) -> None:
         self._locks: dict[int, int] = {}  # file descriptors by port
+        self._candidates = _candidate_ports()
 
     def take(self, port: int | None = None) -> int:
         """Reserve `port`, or any free port if it is None, and return the port's number.
@@ -44,27 +44,22 @@ class PortReservations:
             EnvironmentFailed: No port is free.
         """
         if port is not None:
-            self._reserve(port)
+            self._reserve(port, reuse=True)
             return port
-        low, high = _ephemeral_range()
-        outside = (p for p in range(FIRST_PORT, LAST_PORT) if not low <= p <= high)
-        inside = range(max(low, FIRST_PORT), min(high, LAST_PORT))
-        candidate: int
-        # Ephemeral ports come last: an outgoing connection could take one while its server is down.
-        for candidate in chain(outside, inside):
-            if candidate in self._locks:
-                continue
+        for candidate in self._candidates:
+            # An earlier run's connections linger in TIME_WAIT, and fail a server's `bind` unless
+            # it sets SO_REUSEADDR.
             with contextlib.suppress(OSError):
-                self._reserve(candidate)
+                self._reserve(candidate, reuse=False)
                 return candidate
         raise EnvironmentFailed(f"no port between {FIRST_PORT} and {LAST_PORT} is free")
 
-    def _reserve(self, port: int) -> None:
-        """Lock a port on which nothing listens. Raises OSError."""
+    def _reserve(self, port: int, *, reuse: bool) -> None:
+        """Lock a port that can be bound, with SO_REUSEADDR if `reuse`. Raises OSError."""
         lock = _lock_port(port)
         try:
             with socket.socket() as s:
-                s.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+                s.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, reuse)
                 s.bind((LOOPBACK, port))
         except OSError:
             os.close(lock)
@@ -76,6 +71,13 @@ class PortReservations:
         for lock in self._locks.values():
             os.close(lock)
         self._locks.clear()
+
+
+def _candidate_ports() -> Iterator[int]:
+    low, high = _ephemeral_range()
+    yield from (p for p in range(FIRST_PORT, LAST_PORT) if not low <= p <= high)
+    # Ephemeral ports come last: an outgoing connection could take one while its server is down.
+    yield from range(max(low, FIRST_PORT), min(high, LAST_PORT))
 
 
 def _lock_port(port: int) -> int:

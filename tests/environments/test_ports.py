@@ -58,3 +58,21 @@ def test_a_port_is_free_again_when_its_run_has_ended() -> None:
     again = PortReservations()
     assert again.take(port) == port
     again.close()
+
+
+def test_a_port_with_lingering_connections_is_not_chosen() -> None:
+    earlier, later = PortReservations(), PortReservations()
+    port = earlier.take()
+    with (
+        socket.create_server((LOOPBACK, port)) as server,
+        socket.create_connection((LOOPBACK, port)) as client,
+    ):
+        server.accept()[0].close()  # the side that closes first enters TIME_WAIT
+        assert client.recv(1) == b""
+    earlier.close()
+    try:
+        for _ in range(20):
+            with socket.socket() as without_reuse:
+                without_reuse.bind((LOOPBACK, later.take()))
+    finally:
+        later.close()
