@@ -10,7 +10,9 @@ import pytest
 
 import harness
 from harness import Op
+from harness.checkers.verdict import UNKNOWN
 from harness.generators import Repeat
+from harness.running.execution.client_bugs import LOG
 from harness.running.resolution.resolving import resolve, workload_class
 from harness.workloads.register import Register
 
@@ -269,3 +271,30 @@ def test_occasional_malformed_results_are_reported(
 ) -> None:
     monkeypatch.setattr(Registers, "read", lambda self, key, _: DATA.get(key, "garbage"))
     assert "garbage" in " ".join(verdict_from_files(make_spec(), tmp_path).warnings)
+
+
+@pytest.mark.system
+@pytest.mark.parametrize("target", ["Store", "ForgetfulStore"])
+def test_a_programming_error_is_unknown_unless_the_run_has_a_violation(
+    target: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(Registers, "read", lambda self, key, _: read_or_fail(key))
+    calls = iter(range(10**6))
+
+    def read_or_fail(key: int) -> Any:
+        number = next(calls)
+        return {}[number] if number in (3, 5) else DATA.get(key)
+
+    results = verdict_from_files(make_spec(target), tmp_path)
+    assert results.valid == (UNKNOWN if target == "Store" else False), results.why
+    assert target != "Store" or results.why.count("KeyError: 3") == 1
+    (log,) = tmp_path.rglob(LOG)
+    assert log.read_text().count("Traceback") == 1
+
+
+@pytest.mark.system
+def test_a_programming_error_is_no_outage(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(Registers, "write", lambda self, key, value: self.typo)
+    monkeypatch.setattr(Registers, "cas", lambda self, key, value: self.typo)
+    results = verdict_from_files(make_spec(max_unavailable_s=0.3), tmp_path)
+    assert results.valid == UNKNOWN, results.why

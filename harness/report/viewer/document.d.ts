@@ -1476,12 +1476,13 @@ declare namespace data {
   }
 
   /**
-   * A total, and the counts by outcome that add up to it.
+   * A total, the counts by outcome that add up to it, and the first excused writes.
    */
   interface Account {
     heading: string;
     total: number;
     outcomes: Record<string, number>;
+    excused: Array<Record<string, any>>;
   }
 
   /**

@@ -4,16 +4,13 @@ from __future__ import annotations
 
 import asyncio
 import json
-from pathlib import Path
 from typing import Any
 
 import pytest
 
 from harness import Client, Op
-from harness.checkers.verdict import UNKNOWN
 from harness.inputs.known_secrets import learn
-from harness.running.execution.client_bugs import LOG, ClientBugs
-from tests import test_plain_clients as plain
+from harness.running.execution.client_bugs import ClientBugs
 from tests.running.execution.workers import READ, WRITE, make_worker, perform
 
 LIBRARY = "def send(connection): connection.write()\ndef typo(): missing\nclass Miss(KeyError): ..."
@@ -92,30 +89,3 @@ def test_a_traceback_has_no_secret() -> None:
     shown = outcomes(client_class("{}['Zq8-x7Lp2mK']"))[1]
     assert "KeyError" in shown
     assert "Zq8" not in shown
-
-
-@pytest.mark.system
-@pytest.mark.parametrize("target", ["Store", "ForgetfulStore"])
-def test_the_run_is_unknown_unless_it_has_a_violation(
-    target: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(plain.Registers, "read", lambda self, key, _: read_or_fail(key))
-    calls = iter(range(10**6))
-
-    def read_or_fail(key: int) -> Any:
-        number = next(calls)
-        return {}[number] if number in (3, 5) else plain.DATA.get(key)
-
-    results = plain.verdict_from_files(plain.make_spec(target), tmp_path)
-    assert results.valid == (UNKNOWN if target == "Store" else False), results.why
-    assert target != "Store" or results.why.count("KeyError: 3") == 1
-    (log,) = tmp_path.rglob(LOG)
-    assert log.read_text().count("Traceback") == 1
-
-
-@pytest.mark.system
-def test_a_programming_error_is_no_outage(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(plain.Registers, "write", lambda self, key, value: self.typo)
-    monkeypatch.setattr(plain.Registers, "cas", lambda self, key, value: self.typo)
-    results = plain.verdict_from_files(plain.make_spec(max_unavailable_s=0.3), tmp_path)
-    assert results.valid == UNKNOWN, results.why
