@@ -401,3 +401,16 @@ def test_the_users_mappings_apply(tmp_path):
     )
     assert is_scanned(path, how)
     assert check_file(path, how).verdict.valid is False
+
+
+@pytest.mark.parametrize("clients", [range(3), range(5000), range(1_000_000, 100_000_000, 99_991)])
+@pytest.mark.parametrize(("period", "longest"), [(1, 0), (300, 3), (10**6, 10**3), (10**3, 10**15)])
+def test_intervals_keep_their_clients_and_their_order(tmp_path, clients, period, longest):
+    """Covers ties, overlaps within a client, and ends long after the last start."""
+    rng, records = random.Random(period), []
+    for n in range(1500):
+        start = rng.randrange(period)
+        end = start + rng.randint(0, rng.choice([min(longest, 5), longest]))
+        client, op = rng.choice(clients), rng.choice(["read", "write"])
+        records.append({"client": client, "op": op, "value": 5 + n, "start": start, "end": end})
+    assert is_scanned(write(tmp_path, records, "csv"))

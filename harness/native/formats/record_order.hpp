@@ -13,7 +13,8 @@ namespace harness::records {
 struct Interval {
   static constexpr uint32_t PENDING = UINT32_MAX;
   Time start, end;
-  size_t values;  // the offset of the invocation's value, which the completion's value follows
+  // The offset of the invocation's value. The completion's follows, unless the template shares it.
+  size_t values;
   uint32_t invoked_bytes, completed_bytes;
   uint32_t first_line, last_line;  // `last_line` is PENDING if the file lacks the completion
   uint32_t process, form;          // `form` is the number of the template
@@ -103,45 +104,73 @@ class EventOrder {
   }
 };
 
+// Returns the indexes of sorted operations, stably sorted by their ends. A counting sort on the
+// leading bits leaves few comparisons, whose results the CPU cannot predict, to the merge sort.
+inline std::vector<uint32_t> order_by_end(const std::vector<Interval>& ops) {
+  std::vector<uint32_t> by_end, next;
+  if (ops.empty()) return by_end;
+  Time first = ops.front().start, range = ops.back().start - first;
+  int shift = 0;
+  while (range >> shift > static_cast<Time>(ops.size())) shift++;
+  auto bucket = [&](const Interval& op) -> size_t {
+    return std::min(op.end - first, range) >> shift;
+  };
+  assign_large(next, static_cast<size_t>(range >> shift) + 2);
+  for (const Interval& op : ops) next[bucket(op) + 1]++;
+  std::partial_sum(next.begin(), next.end(), next.begin());
+  assign_large(by_end, ops.size());
+  for (size_t i = 0; i < ops.size(); i++) by_end[next[bucket(ops[i])]++] = i;
+  sort_nearly_sorted(by_end,
+                     [at = ops.data()](uint32_t a, uint32_t b) { return at[a].end < at[b].end; });
+  return by_end;
+}
+
 // Calls `emit(event, lane)` for each event of sorted operations, in real-time order,
 // and `overlaps(operation)` for an operation that starts while its process is busy. No operation
 // may end before it starts.
 template <typename Emit, typename Overlaps>
 void for_each_event(const std::vector<Interval>& ops, size_t processes, Emit emit,
                     Overlaps overlaps) {
-  constexpr Time FREE = -1;
-  std::vector<std::vector<Time>> lane_ends(processes);
-  std::vector<uint32_t> lane_of, by_end;
+  constexpr Time FREE = -1;  // all bits are set
+  std::vector<std::vector<Time>> lane_ends(processes, {FREE});
+  std::vector<uint32_t> by_end = order_by_end(ops), lane_of;
   assign_large(lane_of, ops.size());
-  assign_large(by_end, ops.size());
-  std::iota(by_end.begin(), by_end.end(), 0);
-  sort_nearly_sorted(by_end,
-                     [at = ops.data()](uint32_t a, uint32_t b) { return at[a].end < at[b].end; });
+  // The CPU cannot predict whether the next event is a completion, so the usual case, without ties
+  // or lanes, uses arithmetic instead of branches.
+  auto add = [&](EventId event) {
+    const Interval& op = ops[event / 2];
+    std::vector<Time>& ends = lane_ends[op.process];
+    uint32_t& lane = lane_of[event / 2];
+    bool completes = event % 2;
+    bool needs_lane = (ends.size() > 1) | (ends[0] != FREE);
+    if (needs_lane > completes) {
+      if (std::ranges::any_of(ends, [&](Time end) { return end > op.start; })) overlaps(op);
+      lane = std::ranges::find(ends, FREE) - ends.begin();
+      if (lane == ends.size()) ends.push_back(FREE);
+    }
+    ends[lane] = op.end | FREE * completes;
+    emit(event, lane);
+  };
   std::vector<EventId> tied;
-  for (size_t started = 0, ended = 0, count = ops.size(); ended < count;) {
-    Time now = ops[by_end[ended]].end;
-    if (started < count) now = std::min(now, ops[started].start);
+  size_t started = 0, ended = 0, count = ops.size();
+  while (started < count) {
+    Time now = ops[started].start, end = ops[by_end[ended]].end;
+    if (now != end) {
+      uint32_t completes = end < now;
+      add(2 * (completes * by_end[ended] + (1 - completes) * started) + completes);
+      ended += completes;
+      started += 1 - completes;
+      continue;
+    }
     tied.clear();
     for (; started < count && ops[started].start == now; started++) tied.push_back(2 * started);
     for (; ended < count && ops[by_end[ended]].end == now; ended++)
       tied.push_back(2 * by_end[ended] + 1);
     auto same_process = [&](size_t e) { return ops[e / 2].process == ops[tied[0] / 2].process; };
-    if (tied.size() > 1 && std::ranges::all_of(tied, same_process))
-      std::sort(tied.begin(), tied.end());
-    for (EventId event : tied) {
-      const Interval& op = ops[event / 2];
-      std::vector<Time>& ends = lane_ends[op.process];
-      uint32_t& lane = lane_of[event / 2];
-      bool completes = event % 2;
-      if (!completes) {
-        if (std::ranges::any_of(ends, [&](Time end) { return end > now; })) overlaps(op);
-        lane = std::ranges::find(ends, FREE) - ends.begin();
-        if (lane == ends.size()) ends.push_back(FREE);
-      }
-      ends[lane] = completes ? FREE : op.end;
-      emit(event, lane);
-    }
+    if (std::ranges::all_of(tied, same_process)) std::sort(tied.begin(), tied.end());
+    for (EventId event : tied) add(event);
   }
+  for (; ended < count; ended++) add(2 * by_end[ended] + 1);
 }
 
 }  // namespace harness::records

@@ -1,6 +1,7 @@
 // Reduces the cells of records to shapes. Cells of one shape, such as all ordinary integers, mean
 // the same to the Python reader. Any other cell is a literal: only equal text has the same shape.
 #pragma once
+#include <bitset>
 #include <functional>
 #include <unordered_map>
 #include <unordered_set>
@@ -73,11 +74,13 @@ class CellShapes {
       words_.insert(hash_word(word));
       if (!is_number(word)) continue;
       numbers_.push_back(word);
-      longest_number_ = std::max(longest_number_, word.size());
+      number_filter_[filter_bit(word)] = true;
     }
   }
 
-  static CellShape literal(std::string_view cell) { return {hash_text(cell), true}; }
+  [[gnu::always_inline]] static CellShape literal(std::string_view cell) {
+    return {hash_text(cell), true};
+  }
 
   [[gnu::always_inline]] CellShape of(std::string_view cell, bool is_json, Use use) {
     if (cell.empty()) return literal(cell);
@@ -110,7 +113,8 @@ class CellShapes {
   std::vector<std::string> stems_;
   std::unordered_set<Hash> words_;
   std::vector<std::string> numbers_;
-  size_t longest_number_ = 0;
+  static constexpr int FILTER_BITS = 12;
+  std::bitset<1 << FILTER_BITS> number_filter_;  // rules out most numbers without a search
   std::unordered_map<Hash, bool> plain_texts_;
   std::vector<Hash> elements_;  // a stack of the distinct shapes in each open collection
   std::string letters_;
@@ -134,8 +138,12 @@ class CellShapes {
            cell.find_first_not_of("0123456789+-", exponent + 1) == cell.npos;
   }
 
+  [[gnu::always_inline]] static size_t filter_bit(std::string_view number) {
+    return words::short_hash(words::load_prefix(number), FILTER_BITS);
+  }
+
   [[gnu::always_inline]] bool is_word(std::string_view number) const {
-    if (number.size() > longest_number_) return false;
+    if (!number_filter_[filter_bit(number)]) return false;
     for (const std::string& word : numbers_)
       if (words::equal(word, number)) return true;
     return false;

@@ -28,6 +28,8 @@ struct Placeholder {
   bool in_completion, in_string;
   std::vector<std::string> members;
 
+  bool operator==(const Placeholder&) const = default;
+
   // Appends a cell as JSON. `CellShapes` has validated the cell.
   [[gnu::always_inline]] void fill(TextBuffer& out, const OperationRows& rows) const {
     const Row& row = in_completion ? rows.last : rows.first;
@@ -77,13 +79,18 @@ struct Pattern {
   std::vector<std::string> texts{""};
   std::vector<Placeholder> placeholders;  // between the texts
 
+  bool operator==(const Pattern&) const = default;
+
   // Appends the text for an operation, and returns its size.
-  uint32_t fill(TextBuffer& out, const OperationRows& rows) const {
+  [[gnu::always_inline]] uint32_t fill(TextBuffer& out, const OperationRows& rows) const {
     size_t before = out.size();
-    for (size_t i = 0; i < texts.size(); i++) {
-      if (!texts[i].empty()) out.add(texts[i]);
-      if (i < placeholders.size()) placeholders[i].fill(out, rows);
+    const std::string* text = texts.data();
+    for (const Placeholder& each : placeholders) {
+      if (!text->empty()) out.add(*text);
+      text++;
+      each.fill(out, rows);
     }
+    if (!text->empty()) out.add(*text);
     if (out.size() - before > UINT32_MAX) throw UnsupportedInput();
     return out.size() - before;
   }
@@ -102,6 +109,7 @@ struct Template {
   CompletionType outcome;
   Pattern invoked, completed;
   bool is_final, is_dropped, is_general, has_warnings;
+  bool shares_value = invoked == completed;  // so that the value is stored once
 };
 
 }  // namespace harness::records

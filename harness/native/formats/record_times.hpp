@@ -93,11 +93,15 @@ class TimeParser {
     return number ? NUMBER : parse_date(cell) ? DATE : OTHER;
   }
 
-  Time parse(const Row& row, const TimeField& from) {
+  [[gnu::always_inline]] Time parse(const Row& row, const TimeField& from) {
     if (from.field < 0) return 0;
     std::string_view cell = row.cell(from.field);
-    if (int64_t whole = words::parse_unsigned(cell); whole >= 0)
-      return shifted(whole, places + from.exponent);
+    int64_t whole = words::parse_unsigned(cell);
+    if (whole < 0) return parse_other(cell, from);
+    return places + from.exponent ? shifted(whole, places + from.exponent) : whole;
+  }
+
+  Time parse_other(std::string_view cell, const TimeField& from) {
     if (std::optional<Decimal> number = parse_number(cell)) {
       if (from.is_duration) number->round_to(duration_places_);
       has_fraction |= number->places > 0;

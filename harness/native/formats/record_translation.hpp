@@ -64,42 +64,6 @@ class Translation {
         });
   }
 
-  // Returns the arranged operations, whose `line` and `end_line` are the ids of their events.
-  Operations operations() const {
-    Operations found;
-    reserve_large(found.all, ops.size());
-    found.timed = is_timed();
-    std::vector<uint32_t> position;
-    assign_large(position, ops.size());
-    std::vector<int32_t> function_ids(templates.size(), -1), process_ids(processes.size(), -1);
-    TextIds functions;
-    int32_t sessions = 0;
-    for (size_t at = 0; at < events.size(); at++) {
-      EventId event = events[at];
-      const Interval& op = ops[event / 2];
-      const Template& form = templates[op.form];
-      if (event % 2) {
-        Operation& each = found.all[position[event / 2]];
-        each.completed = value_of(event);
-        each.ret = at;
-        each.end_line = event;
-        each.ended = form.outcome;
-        continue;
-      }
-      if (function_ids[op.form] < 0) function_ids[op.form] = functions.id_of(form.f);
-      if (process_ids[op.process] < 0) process_ids[op.process] = sessions++;
-      position[event / 2] = found.all.size();
-      Operation& each = found.all.emplace_back();
-      each.invoked = value_of(event);
-      each.call = at;
-      each.line = event;
-      each.process = process_ids[op.process];
-      each.f = function_ids[op.form];
-    }
-    for (size_t id = 0; id < functions.size(); id++) found.names.emplace_back(functions.text(id));
-    return found;
-  }
-
   // Appends an event as a JSON object in Jepsen's layout.
   void add_event(TextBuffer& out, EventId event) const {
     const Interval& op = ops.at(event / 2);
@@ -115,6 +79,7 @@ class Translation {
   }
 
  private:
+  friend class ArrangedOperations;
   std::optional<EventOrder> time_order_;
   Time origin_ = 0;
   int exponent_ = 0;
@@ -122,10 +87,11 @@ class Translation {
 
   Time nanoseconds(Time time) const { return shifted(time - origin_, exponent_); }
 
-  std::string_view value_of(EventId event) const {
+  [[gnu::always_inline]] std::string_view value_of(EventId event) const {
     const Interval& op = ops[event / 2];
     const char* invoked = values.text().data() + op.values;
-    if (event % 2) return {invoked + op.invoked_bytes, op.completed_bytes};
+    size_t offset = op.invoked_bytes * !templates[op.form].shares_value;
+    if (event % 2) return {invoked + offset, op.completed_bytes};
     return {invoked, op.invoked_bytes};
   }
 
@@ -146,8 +112,8 @@ class Translation {
     const Template& form = templates[op.form];
     bool completes = event % 2;
     // `for_each_event` needs the original process until the operation completes.
-    if (completes && lane) move_to_lane(op, lane);
-    if (completes && form.has_warnings && warnings.size() < MAX_WARNINGS)
+    if (lane && completes) move_to_lane(op, lane);
+    if (form.has_warnings && warnings.size() < MAX_WARNINGS && completes)
       warnings.push_back({op, false});
     if (form.is_dropped) {
       nil_reads += completes;
@@ -164,6 +130,71 @@ class Translation {
     op.process = processes.id_of('"' + std::string(name) + '/' + std::to_string(lane) + '"');
     has_lanes = true;
   }
+};
+
+// A view of the operations of an arranged `Translation`, in invocation order. It builds each
+// `Operation` on demand, because an array of them would take ten times the memory of this index.
+class ArrangedOperations {
+ public:
+  std::vector<std::string> names;  // function names, by id
+  size_t successes = 0;
+
+  explicit ArrangedOperations(const Translation& from)
+      : from_(from),
+        function_ids_(from.templates.size(), -1),
+        sessions_(from.processes.size(), -1) {
+    // Invocations and completions alternate unpredictably, so this loop does not branch on them.
+    assign_large(calls_, from.ops.size() + 1);
+    assign_large(last_positions_, from.ops.size(), 0);
+    size_t count = 0;
+    for (size_t at = 0; at < from.events.size(); at++) {
+      EventId event = from.events[at];
+      calls_[count] = last_positions_[event / 2] = at;
+      count += event % 2 == 0;
+    }
+    calls_.resize(count);
+    TextIds functions;
+    int32_t sessions = 0;
+    for (uint32_t call : calls_) {
+      size_t number = from.events[call] / 2;
+      const Interval& op = from.ops[number];
+      const Template& form = from.templates[op.form];
+      if (function_ids_[op.form] < 0) function_ids_[op.form] = functions.id_of(form.f);
+      if (sessions_[op.process] < 0) sessions_[op.process] = sessions++;
+      successes += last_positions_[number] != call && form.outcome == CompletionType::ok;
+    }
+    for (size_t id = 0; id < functions.size(); id++) names.emplace_back(functions.text(id));
+  }
+
+  size_t size() const { return calls_.size(); }
+  bool is_timed() const { return from_.is_timed(); }
+  bool may_have_lists() const { return from_.values.text().find('[') != std::string_view::npos; }
+
+  // Returns an operation, whose `line` and `end_line` are the ids of its events.
+  [[gnu::always_inline]] Operation operator[](size_t i) const {
+    EventId event = from_.events[calls_[i]] & ~1u;  // lets `value_of` skip its test
+    const Interval& op = from_.ops[event / 2];
+    Operation found{};
+    found.invoked = from_.value_of(event);
+    found.call = calls_[i];
+    found.line = event;
+    found.process = sessions_[op.process];
+    found.f = function_ids_[op.form];
+    if (uint32_t last = last_positions_[event / 2]; last != calls_[i]) {
+      found.completed = from_.value_of(event + 1);
+      found.ret = last;
+      found.end_line = event + 1;
+      found.ended = from_.templates[op.form].outcome;
+    }
+    return found;
+  }
+
+ private:
+  const Translation& from_;
+  std::vector<uint32_t> calls_;           // by operation: the position of its invocation
+  std::vector<uint32_t> last_positions_;  // by interval: the position of its last event
+  std::vector<int32_t> function_ids_;     // by template
+  std::vector<int32_t> sessions_;         // by process: its id in the order of first invocations
 };
 
 }  // namespace harness::records

@@ -42,9 +42,7 @@ class Translator {
     const std::optional<RowTemplate>& form = shapes_.at(each.shape).row;
     if (!form) return;
     const Row& row = each.row;
-    name_.truncate(0);
-    form->process.fill(name_, {row, row, is_json_});
-    uint32_t process = out_->processes.id_of(name_.text());
+    uint32_t process = process_id(each, form->process);
     Time time = times_.parse(row, form->start);
     if (form->kind == RowTemplate::Kind::operation) return add_operation(each, process, time);
     if (form->start.field < 0 && !out_->first_untimed_line) out_->first_untimed_line = row.line;
@@ -79,6 +77,12 @@ class Translator {
   std::unordered_map<Hash, uint32_t> template_ids_;
   std::vector<std::unique_ptr<Invocation>> in_flight_, unused_;  // `in_flight_` is by process
   TextBuffer name_;
+  struct RecentProcess {
+    uint64_t cell = 0;  // its bytes and its size
+    uint32_t shape = UINT32_MAX, id = 0;
+  };
+  static constexpr int RECENT_PROCESS_BITS = 11;
+  std::array<RecentProcess, 1 << RECENT_PROCESS_BITS> recent_processes_;
   Request request_;
   struct Floats {
     double start, end;  // NaN if the time was not a float
@@ -86,6 +90,27 @@ class Translator {
   std::vector<Floats> floats_;  // by operation, if the durations may be differences of floats
   int start_places_ = 0, duration_places_ = 0;  // the maximum, in the rows with a duration
   bool is_same_unit_ = true;
+
+  // Returns the id of a row's process. A name that depends on one short cell is cached.
+  uint32_t process_id(const ShapedRow& each, const Pattern& name) {
+    auto look_up = [&] {
+      name_.truncate(0);
+      name.fill(name_, {each.row, each.row, is_json_});
+      return out_->processes.id_of(name_.text());
+    };
+    uint64_t key = 0;
+    if (!name.placeholders.empty()) {
+      int field = name.placeholders[0].field;
+      if (name.placeholders.size() > 1 || field < 0) return look_up();
+      std::string_view cell = each.row.cell(field);
+      if (cell.empty() || cell.size() >= sizeof key) return look_up();
+      key = words::load_prefix(cell) << 8 | cell.size();
+    }
+    RecentProcess& recent =
+        recent_processes_[words::short_hash(key + each.shape, RECENT_PROCESS_BITS)];
+    if (recent.cell != key || recent.shape != each.shape) recent = {key, each.shape, look_up()};
+    return recent.id;
+  }
 
   Interval& start(const Row& row, uint32_t process, Time time) {
     Interval& op = out_->ops.emplace_back();
@@ -179,7 +204,8 @@ class Translator {
     OperationRows rows{first.row, last ? last->row : first.row, is_json_};
     op.values = out_->values.size();
     op.invoked_bytes = form.invoked.fill(out_->values, rows);
-    op.completed_bytes = form.completed.fill(out_->values, rows);
+    op.completed_bytes =
+        form.shares_value ? op.invoked_bytes : form.completed.fill(out_->values, rows);
   }
 
   uint32_t template_id(const ShapedRow& first, const ShapedRow* last) {

@@ -4,6 +4,8 @@
 #include <nanobind/stl/unique_ptr.h>
 #include <nanobind/stl/vector.h>
 
+#include <span>
+
 #include "formats/bindings.hpp"
 #include "formats/python_buffer.hpp"
 #include "formats/record_translator.hpp"
@@ -117,20 +119,24 @@ class Records {
     bool has_unrecognized = std::ranges::count(uses, static_cast<int>(Use::unrecognized));
     std::deque<std::pair<size_t, std::string_view>> texts;  // of the rows in `selected`
     std::vector<bool> selected;
-    std::vector<int> variable, counts;
+    std::vector<int> counts;
     nb::list shapes, examples;
     shape_of_row_.clear();
     reserve_large(shape_of_row_, text_.size() / TYPICAL_ROW_BYTES);
     for_each_row([&](const Row& row) {
       if (uses.size() < row.cells.size()) uses.resize(row.cells.size());
-      Hash shape = shape_of(row, uses, cells, variable);
+      Hash shape = shape_of(row, uses, cells);
       auto& [recent_shape, id] = recent[shape % recent.size()];
       if (recent_shape != shape || id == UINT32_MAX)
         id = ids.try_emplace(recent_shape = shape, ids.size()).first->second;
       bool is_new = id == counts.size();
       if (ids.size() > max_shapes || row.line > INT32_MAX) throw UnsupportedInput();
-      if (is_new) shapes.append(nb::make_tuple(row.line, variable));
-      if (is_new) counts.push_back(0);
+      if (is_new) {
+        std::vector<int> variable;
+        shape_of(row, uses, cells, &variable);
+        shapes.append(nb::make_tuple(row.line, variable));
+        counts.push_back(0);
+      }
       counts[id]++;
       shape_of_row_.push_back(id);
       if (!is_new && !has_unrecognized) return;
@@ -191,13 +197,13 @@ class Records {
     }
   }
 
-  // Returns the shape of a row, and sets `variable` to the fields that are not literals.
+  // Returns the shape of a row, and appends to `variable` the fields that are not literals.
   Hash shape_of(const Row& row, const std::vector<int>& uses, CellShapes& cells,
-                std::vector<int>& variable) {
+                std::vector<int>* variable = nullptr) {
     Hash shape = 0;
-    variable.clear();
-    for (size_t i = 0; i < row.cells.size(); i++) {
-      std::string_view cell = row.cells[i];
+    std::span<const std::string_view> texts = row.cells;
+    for (size_t i = 0; i < texts.size(); i++) {
+      std::string_view cell = texts[i];
       if (!cell.data()) continue;
       Use use = Use(uses[i]);
       bool is_time = use == Use::time || use == Use::duration;
@@ -209,7 +215,7 @@ class Records {
       else
         found = CellShapes::literal(cell);
       shape = mix(shape + i, found.hash);
-      if (!found.is_literal) variable.push_back(i);
+      if (variable && !found.is_literal) variable->push_back(i);
     }
     return shape;
   }

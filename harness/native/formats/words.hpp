@@ -78,6 +78,11 @@ template <typename First>
          !(first_non_digit(load_prefix(text)) << 8 * (8 - text.size()));
 }
 
+// Returns a hash of `bits` bits, as an index into a small table.
+[[gnu::always_inline]] inline size_t short_hash(uint64_t word, int bits) {
+  return word * 0x9e3779b97f4a7c15 >> (64 - bits);
+}
+
 inline uint64_t mix(uint64_t hash, uint64_t item) {
   hash = (std::rotl(hash, 23) + 0x9e3779b97f4a7c15) * 0xbf58476d1ce4e5b9 ^ item;
   hash = (hash ^ hash >> 31) * 0x94d049bb133111eb;

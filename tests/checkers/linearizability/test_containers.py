@@ -129,3 +129,4 @@ def test_ranks_follow_the_sorted_order(bits: int, outliers: list[int]) -> None:
     rng.shuffle(values)
     rank_of = {value: rank for rank, value in enumerate(sorted(values))}
     assert list(array("i", _core.ranks(array("q", values)))) == [rank_of[v] for v in values]
+    assert list(array("i", _core.ranks(array("q", sorted(values))))) == list(range(len(values)))
