@@ -46,6 +46,8 @@ DIFFERED: Final = Marker("DIFFERED")
 class Columns:
     """Operations as parallel arrays, with one row per operation.
 
+    Equal columns may be the same array, so only their builder may change them.
+
     Attributes:
         call: The position of the invocation in the history.
         ret: The position of the completion, or OPEN if the outcome is unknown.

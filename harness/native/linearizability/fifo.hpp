@@ -25,18 +25,16 @@ namespace harness {
 // Checks the linearizability of a FIFO queue with unique values.
 class FifoQueueChecker {
  public:
-  // Checks the operations of one queue, whose value ids are below `values`.
+  // Checks the operations of one queue, which `pairing` has paired.
   //
-  // The verdict is undecided in two cases:
-  // - "not unique": a value is enqueued twice.
-  // - "removals of unknown outcome": such dequeues might explain an apparent violation. They can
-  //   only have taken values that no other dequeue returned, so a violation among the remaining
-  //   values is still reported.
-  Verdict check(std::span<const ContainerOp> ops, int32_t values) {
+  // The verdict is undecided with "removals of unknown outcome" if such dequeues might explain an
+  // apparent violation. They can only have taken values that no other dequeue returned, so a
+  // violation among the remaining values is still reported.
+  Verdict check(std::span<const ContainerOp> ops, const ValuePairing& pairing) {
     ops_ = ops;
     verdict_ = {};
     verdict_.how = "fifo";
-    if (!insertions_.match(ops, values, verdict_)) return verdict_;
+    if (!insertions_.match(ops, pairing, verdict_)) return verdict_;
     if (dequeues_are_in_order() && empty_dequeues_are_legal()) {
       verdict_.valid = 1;
     } else if (insertions_.has_unknown_removals) {
@@ -65,7 +63,7 @@ class FifoQueueChecker {
 
   // Records a violation with its counterexample, and returns false.
   bool report_violation(const char* how, std::vector<int32_t> counterexample, int32_t stuck) {
-    InsertionMatcher::report_violation(verdict_, how, std::move(counterexample), stuck);
+    set_violation(verdict_, how, std::move(counterexample), stuck);
     return false;
   }
 

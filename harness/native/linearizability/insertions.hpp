@@ -68,18 +68,98 @@ inline std::vector<int32_t> with_operations_of(const std::vector<const ValueLife
   return ops;
 }
 
-// Computes the `ValueLifetime` of each value, and detects the violations that all containers share:
-// a value is removed twice, removed without having been inserted, or removed before its insertion.
+// Marks `verdict` as invalid, and stores the operations of the counterexample. Entries of -1 and
+// duplicates are removed.
+inline void set_violation(Verdict& verdict, const char* how, std::vector<int32_t> counterexample,
+                          int32_t stuck) {
+  std::erase_if(counterexample, [](int32_t i) { return i < 0; });
+  std::sort(counterexample.begin(), counterexample.end());
+  counterexample.erase(std::unique(counterexample.begin(), counterexample.end()),
+                       counterexample.end());
+  verdict.valid = 0;
+  verdict.how = how;
+  verdict.order = std::move(counterexample);
+  verdict.stuck = stuck;
+}
+
+// Finds the insertion and the removal of each value, and detects the violations that do not depend
+// on the order of operations: a value is removed twice, or removed without having been inserted.
+class ValuePairing {
+ public:
+  struct Pair {
+    int32_t insert = -1, remove = -1;
+  };
+  std::vector<Pair> by_value;
+  bool has_unknown_removals = false;  // whether any removal has an unknown outcome
+
+  int32_t values() const { return static_cast<int32_t>(by_value.size()); }
+
+  // Pairs `op_at(0)` to `op_at(count - 1)`, whose value ids are below `values`. Returns false if
+  // that settles `verdict`: as a violation, or as undecided because a value is inserted twice.
+  template <typename OpAt>
+  bool pair(size_t count, OpAt op_at, int32_t values, Verdict& verdict) {
+    auto n = static_cast<int32_t>(count);
+    assign_large(by_value, values);
+    has_unknown_removals = false;
+    int32_t second_removal = -1;
+    for (int32_t i = 0; i < n; i++) {
+      ContainerOp op = op_at(i);
+      if (op.kind == INSERT) {
+        if (op.value < 0 || by_value[op.value].insert >= 0) {
+          verdict.how = "not unique";
+          return false;
+        }
+        by_value[op.value].insert = i;
+      } else if (op.ret == NEVER) {
+        has_unknown_removals = true;
+      } else if (op.value >= 0) {
+        if (by_value[op.value].remove < 0)
+          by_value[op.value].remove = i;
+        else if (second_removal < 0)
+          second_removal = i;  // a violation, unless a later operation inserts a value again
+      }
+    }
+    if (second_removal >= 0) {
+      auto [insert, remove] = by_value[op_at(second_removal).value];
+      set_violation(verdict, "removed twice", {insert, remove, second_removal}, second_removal);
+      return false;
+    }
+    for (auto [insert, remove] : by_value) {
+      if (insert >= 0 || remove < 0) continue;
+      set_violation(verdict, "never inserted", {remove}, remove);
+      return false;
+    }
+    return true;
+  }
+};
+
+// Computes the `ValueLifetime` of each value, and detects a removal that precedes its insertion.
 class InsertionMatcher {
  public:
-  // Fills `lifetimes` for the value ids below `values`. Returns false if that already settles
-  // `verdict`: either as a violation, or as undecided because a value is inserted twice.
-  bool match(std::span<const ContainerOp> ops, int32_t values, Verdict& verdict) {
-    ops_ = ops;
-    verdict_ = &verdict;
-    assign_large(lifetimes, values);
-    has_unknown_removals = false;
-    return pair_operations() && tighten_bounds();
+  // Fills `lifetimes`, using that an insertion precedes its removal. Returns false on a violation,
+  // which it stores in `verdict`.
+  bool match(std::span<const ContainerOp> ops, const ValuePairing& pairing, Verdict& verdict) {
+    has_unknown_removals = pairing.has_unknown_removals;
+    lifetimes.clear();
+    reserve_large(lifetimes, pairing.values());
+    for (auto [insert, remove] : pairing.by_value) {
+      ValueLifetime& v = lifetimes.emplace_back();
+      if (insert < 0) continue;
+      const ContainerOp& in = ops[insert];
+      // An insertion of unknown outcome whose value was never removed is assumed to have failed.
+      if (in.ret == NEVER && remove < 0) continue;
+      v = {insert, remove, in.call, in.ret};
+      if (remove < 0) continue;
+      const ContainerOp& out = ops[remove];
+      if (out.ret < in.call) {
+        set_violation(verdict, "removed before it was inserted", {insert, remove}, remove);
+        return false;
+      }
+      v.in_ret = std::min(in.ret, out.ret);
+      v.out_call = std::max(out.call, in.call);
+      v.out_ret = out.ret;
+    }
+    return true;
   }
 
   // By value; `insert` is -1 unless the value is known to have been inserted.
@@ -93,81 +173,6 @@ class InsertionMatcher {
       return id < limit && lifetimes[id].in_ret < to && lifetimes[id].out_call > from;
     };
     return Occupants(lifetimes, overlaps).throughout(from, to);
-  }
-
-  // Marks `verdict` as invalid, and stores the operations of the counterexample. Entries of -1
-  // and duplicates are removed.
-  static void report_violation(Verdict& verdict, const char* how,
-                               std::vector<int32_t> counterexample, int32_t stuck) {
-    std::erase_if(counterexample, [](int32_t i) { return i < 0; });
-    std::sort(counterexample.begin(), counterexample.end());
-    counterexample.erase(std::unique(counterexample.begin(), counterexample.end()),
-                         counterexample.end());
-    verdict.valid = 0;
-    verdict.how = how;
-    verdict.order = std::move(counterexample);
-    verdict.stuck = stuck;
-  }
-
- private:
-  std::span<const ContainerOp> ops_;
-  Verdict* verdict_ = nullptr;
-
-  bool report_violation(const char* how, std::vector<int32_t> counterexample, int32_t stuck) {
-    report_violation(*verdict_, how, std::move(counterexample), stuck);
-    return false;
-  }
-
-  // Finds the insertion and the removal of each value. Returns false if either is not unique.
-  bool pair_operations() {
-    auto n = static_cast<int32_t>(ops_.size());
-    for (int32_t i = 0; i < n; i++) {
-      const ContainerOp& op = ops_[i];
-      if (op.kind != INSERT) continue;
-      if (op.value < 0 || lifetimes[op.value].insert >= 0) {
-        verdict_->how = "not unique";
-        return false;
-      }
-      lifetimes[op.value].insert = i;
-    }
-    for (int32_t i = 0; i < n; i++) {
-      const ContainerOp& op = ops_[i];
-      if (op.kind != REMOVE) continue;
-      if (op.ret == NEVER) {
-        has_unknown_removals = true;
-      } else if (op.value >= 0) {
-        ValueLifetime& v = lifetimes[op.value];
-        if (v.remove >= 0) return report_violation("removed twice", {v.insert, v.remove, i}, i);
-        v.remove = i;
-      }
-    }
-    return true;
-  }
-
-  // Bounds the linearization points of each value's operations, using that the insertion precedes
-  // the removal. Returns false on a violation.
-  bool tighten_bounds() {
-    for (ValueLifetime& v : lifetimes) {
-      if (v.remove >= 0 && v.insert < 0)
-        return report_violation("never inserted", {v.remove}, v.remove);
-      if (v.insert < 0) continue;
-      const ContainerOp& in = ops_[v.insert];
-      // An insertion of unknown outcome whose value was never removed is assumed to have failed.
-      if (in.ret == NEVER && v.remove < 0) {
-        v.insert = -1;
-        continue;
-      }
-      v.in_call = in.call;
-      v.in_ret = in.ret;
-      if (v.remove < 0) continue;
-      const ContainerOp& out = ops_[v.remove];
-      if (out.ret < in.call)
-        return report_violation("removed before it was inserted", {v.insert, v.remove}, v.remove);
-      v.in_ret = std::min(in.ret, out.ret);
-      v.out_call = std::max(out.call, in.call);
-      v.out_ret = out.ret;
-    }
-    return true;
   }
 };
 

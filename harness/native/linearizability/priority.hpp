@@ -22,17 +22,18 @@ namespace harness {
 // Checks the linearizability of a priority queue with unique values.
 class PriorityQueueChecker {
  public:
-  // Checks the operations of one queue. `values` is the number of distinct values, and value 0 has
-  // the highest priority. The times in `ops` are overwritten.
+  // Checks the operations of one queue, which `pairing` has paired. Value 0 has the highest
+  // priority. Overwrites `ops`.
   //
-  // The verdict is undecided with "not unique" if a value is inserted twice, and with "removals of
-  // unknown outcome" if such removals might explain an apparent violation.
-  Verdict check(std::span<ContainerOp> ops, int32_t values) {
+  // The verdict is undecided with "removals of unknown outcome" if such removals might explain an
+  // apparent violation.
+  Verdict check(std::span<ContainerOp> ops, const ValuePairing& pairing) {
     ops_ = ops;
+    int32_t values = pairing.values();
     int32_t slots = rank_times_densely(ops_);
     Verdict verdict;
     verdict.how = "priority queue";
-    if (!insertions_.match(ops_, values, verdict)) return verdict;
+    if (!insertions_.match(ops_, pairing, verdict)) return verdict;
     assign_large(next_, slots + 2);
     for (int32_t s = 0; s <= slots + 1; s++) next_[s] = s;
     removed_at_.assign(values, 0);
@@ -112,7 +113,7 @@ class PriorityQueueChecker {
         to = std::max(to, removed_at_[better]);
       }
     }
-    InsertionMatcher::report_violation(verdict, how, std::move(counterexample), stuck);
+    set_violation(verdict, how, std::move(counterexample), stuck);
     return verdict;
   }
 };

@@ -6,6 +6,7 @@ import random
 from array import array
 from collections.abc import Callable
 from typing import Any
+from unittest.mock import ANY
 
 import pytest
 
@@ -18,7 +19,7 @@ from harness.checkers.linearizability.problem import (
 )
 from harness.checkers.linearizability.search import search
 from harness.history import Op
-from harness.history.columns import columns_of
+from harness.history.columns import OPEN, columns_of
 from harness.history.operations import Pair
 from harness.models.containers import FifoQueue, PriorityQueue, Stack
 from harness.native import _core
@@ -110,6 +111,34 @@ def test_a_violation_in_a_full_container_is_reported_with_few_operations(
     (outcome,) = decide(Problem(ColumnarOperationsByKey(columns_of(pairs)), model, Budget()))
     assert outcome.valid is False
     assert len(outcome.core) == (4 if wrong == "value" else 3)
+
+
+@pytest.mark.parametrize("keys", [1, 2])
+@pytest.mark.parametrize("name", MODELS)
+@pytest.mark.parametrize(
+    ("steps", "expected"),
+    [
+        ("+0 -0 -0", (0, "removed twice", [0, 1, 2])),
+        ("-1 +0 -0 -0 -0", (0, "removed twice", [1, 2, 3])),
+        ("+0 -0 -1", (0, "never inserted", [2])),
+        ("+0 -0 -9", (0, "never inserted", [2])),
+        ("-0 +0", (0, "removed before it was inserted", [0, 1])),
+        ("+0 -0 -0 +0", (-1, "not unique", [])),
+        ("+0? -0 -0?", (1, ANY, [])),
+        ("+0 -1?", (1, ANY, [])),
+    ],
+)
+def test_removals_are_paired_with_insertions(
+    name: str, keys: int, steps: str, expected: tuple[object, ...]
+) -> None:
+    """A step inserts (+) or removes (-) a value, and ? marks a timeout."""
+    ops = steps.split()
+    call = array("q", range(0, 2 * len(ops), 2))
+    ret = array("q", [OPEN if "?" in op else 2 * i + 1 for i, op in enumerate(ops)])
+    kind, value = array("i", [op[0] == "-" for op in ops]), array("i", [int(op[1]) for op in ops])
+    key = array("i", [0] * len(ops))
+    found = _core.containers(MODELS[name]().discipline, call, ret, key, kind, value, keys)
+    assert found[0][:3] == expected
 
 
 def test_the_values_of_different_priority_queues_need_not_be_comparable() -> None:
