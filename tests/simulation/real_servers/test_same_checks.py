@@ -70,6 +70,7 @@ READERS_OF_SIMULATED = {
     "harness/nemesis/availability.py": "words the reason why a fault is not available",
     "harness/nemesis/clock.py": "only the simulator can stop the CPU's counter",
     "harness/nemesis/damaged_node.py": "the times of files are real, and would differ in a replay",
+    "harness/nemesis/move_slots.py": "thousands of empty slots would dominate the cost of the run",
     "harness/nemesis/user_command.py": "a user's command cannot reach a simulated server",
     "harness/redis/differential/workload.py": "refuses the workload",
     "harness/running/building/follow_ups.py": "suggests commands, and changes nothing in the run",
