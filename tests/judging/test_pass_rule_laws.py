@@ -121,11 +121,23 @@ def assert_exit_options_obey_the_laws(results, rng, *context):
             assert codes[size, has_baseline, True, expect] == 1
 
 
+WITH_SINGLE_OPTIONS = (
+    "counter",
+    "list-append",
+    "lock",
+    "log",
+    "queue",
+    "register",
+    "replica-reads",
+    "wait",
+)
+
+
 def cases(workload):
-    """CI tries each option with most workloads, and the pairs with `set` and an application."""
+    """CI tries each option with a few workloads, and the pairs with `set` and an application."""
     tier = pytest.mark.real if workload in NEEDS_SERVER else pytest.mark.system
     in_ci = workload in ("set", APPLICATION)
-    if workload not in ("dialogues", "keyspace", "messages"):
+    if in_ci or workload in (*WITH_SINGLE_OPTIONS, *NEEDS_SERVER):
         yield pytest.param(workload, in_ci, marks=tier)
     if not in_ci:
         yield pytest.param(workload, True, marks=[tier, pytest.mark.soak])

@@ -68,9 +68,7 @@ HEALTHY = {name: limit.seconds for name, limit in LIMITS.items()}
 SIMULATED = {name: seconds for name, seconds in HEALTHY.items() if name != "max_p99_s"}
 REFUSING = {"min-replicas-to-write": "1", "min-replicas-max-lag": "1"}
 SCENARIOS = {
-    "low-rate": Scenario(
-        SIMULATED, {"rate": LOW, "time_limit_s": 12}, ("blocking", "dialogues", "set")
-    ),
+    "low-rate": Scenario(SIMULATED, {"rate": LOW, "time_limit_s": 12}, ("blocking", "set")),
     "normal-rate": Scenario(SIMULATED, {"rate": NORMAL, "time_limit_s": 3}, ("list-append",)),
     "two-clients": Scenario(
         SIMULATED, {"rate": NORMAL, "time_limit_s": 6, "concurrency": 2}, ("blocking", "queue")

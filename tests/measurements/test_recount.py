@@ -24,12 +24,12 @@ def run_on(target, workload, folder, *faults, **options):
 
 
 def cases():
-    """CI has each target and each workload once."""
-    workloads = {"memorydb": "register", "sentinel": "replica-reads", "cluster": "set"}
-    for target, in_ci in workloads.items():
-        for workload in workloads.values():
+    """CI has each workload once."""
+    in_ci = {"register": "memorydb", "replica-reads": "sentinel", "set": "sentinel"}
+    for target in "memorydb", "sentinel", "cluster":
+        for workload in in_ci:
             marks = [] if target == "memorydb" else [REAL]
-            marks += [] if workload == in_ci else [pytest.mark.soak]
+            marks += [] if target == in_ci[workload] else [pytest.mark.soak]
             yield pytest.param(target, workload, marks=marks)
 
 
@@ -71,7 +71,7 @@ def test_the_figures_agree_with_a_recount(target, workload, seed, tmp_path):
 SIMULATED_WORKLOADS = sorted(
     set(names("harness.workloads")) - {"application", "blocking", "differential"}
 )
-HEALTHY_RUNS_IN_CI = (5, "register"), (200, "register"), (200, "list-append"), (200, "queue")
+HEALTHY_RUNS_IN_CI = (5, "register"), (200, "queue")
 
 
 @pytest.mark.parametrize(

@@ -4,6 +4,7 @@ import pytest
 
 from harness.history.record import PlannedFault
 from tests.measurements.runs import text_of
+from tests.support.exploration import soak_except
 from tests.support.scripted_runs import simulate
 
 pytestmark = [pytest.mark.slow, pytest.mark.system]
@@ -41,7 +42,9 @@ def retained_share(run):
     return evidence.get("kept_write_available", evidence["write_available"])
 
 
-@pytest.mark.parametrize("workload", WORKLOADS)
+@pytest.mark.parametrize(
+    "workload", soak_except(WORKLOADS, "counter", "list-append", "queue", "register", "set")
+)
 def test_the_time_of_an_isolated_and_replaced_primary_is_unavailable(workload, tmp_path):
     run = run_plan(tmp_path, ISOLATION, FAILOVER, workload=workload)
     assert len(run.results.tested.failovers) == 1

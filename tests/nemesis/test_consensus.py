@@ -22,7 +22,7 @@ from harness.running.execution.worker import routing_of
 from harness.spec import Spec
 from harness.wording.sentences import describe_fault_action
 from tests.nemesis.consensus_model import Group
-from tests.support.exploration import seeds
+from tests.support.exploration import seeds, soak
 from tests.support.runs.consensus_faults import fault, make_spec, simulate
 
 FAULTS = "kill,pause,partition,membership,power"
@@ -168,7 +168,7 @@ def test_no_fault_restarts_a_removed_member(name: str, at_s: float, tmp_path: Pa
 
 
 @pytest.mark.system
-@pytest.mark.parametrize("change", ["add", "remove"])
+@pytest.mark.parametrize("change", ["add", soak("remove")])
 def test_an_unconfirmed_change_makes_the_run_unknown(change: str, tmp_path: Path) -> None:
     results, _ = simulate(tmp_path, fault("membership", "n2"), options={"silent": change})
     assert results.valid == "unknown"

@@ -174,13 +174,14 @@ def first(trace: list[Line], pattern: str, after: float = 0) -> Line:
     return next(line for line in trace if line.time > after and re.match(pattern, line.text))
 
 
-# These partitions only select other links than `partition` does.
-FURTHER_SHAPES = {f"partition{each}" for each in MEMORYDB_PARTITIONS if each not in ("", "-turn")}
+def is_traced_in_ci(name: str, duration: str) -> bool:
+    """CI traces each fault's own durations, and the hold time of a few faults."""
+    return duration != HOLD or name in ("partition", "kill", "pause", "full-disk")
 
 
 @pytest.mark.system
 @pytest.mark.parametrize(
-    ("name", "duration"), [soak(*each) if each[0] in FURTHER_SHAPES else each for each in TRACED]
+    ("name", "duration"), [each if is_traced_in_ci(*each) else soak(*each) for each in TRACED]
 )
 def test_the_trace_shows_the_planned_duration(name: str, duration: str, tmp_path: Path) -> None:
     interval = TRACED[name, duration]

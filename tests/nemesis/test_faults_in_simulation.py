@@ -18,7 +18,7 @@ from harness.simulation.disk import SimulatedDisk
 from harness.spec import Spec
 from targets.memorydb_py.log import store
 from targets.memorydb_py.log.storage import segments
-from tests.support.exploration import seeds, soak_except
+from tests.support.exploration import seeds, soak, soak_except
 from tests.support.scripted_runs import fault, operation, simulate
 from tests.support.verdicts import violation_ids
 
@@ -40,21 +40,21 @@ OPERATIONS = [
 @pytest.mark.parametrize(
     "nemesis",
     [
-        "damage",
+        soak("damage"),
         "damage-behind",
-        "damage-snapshot",
+        soak("damage-snapshot"),
         "upgrade",
-        "pause-and-kill",
-        "split-and-kill",
-        "slow-disk,power-all",
+        soak("pause-and-kill"),
+        soak("split-and-kill"),
+        soak("slow-disk,power-all"),
         "cut-and-kill",
-        "partition-turn",
+        soak("partition-turn"),
         "wipe-behind",
         "failing-sync,power-all",
         "full-disk",
-        "stalled-disk",
-        "unreadable-disk",
-        "throttle",
+        soak("stalled-disk"),
+        soak("unreadable-disk"),
+        soak("throttle"),
         "half-open",
     ],
 )
@@ -130,9 +130,7 @@ SHARD_CHANGES = {
 
 @pytest.mark.system
 @pytest.mark.parametrize("seed", seeds(1))
-@pytest.mark.parametrize(
-    "name", soak_except(SHARD_CHANGES, "move-slots", "move-and-kill", "membership")
-)
+@pytest.mark.parametrize("name", soak_except(SHARD_CHANGES, "move-and-kill", "membership"))
 def test_resharding_under_load_is_valid(tmp_path: Path, name: str, seed: int) -> None:
     faults = SHARD_CHANGES[name]
     options = {"snapshots": "60", "shards": "2", **SHORT_LEASE}

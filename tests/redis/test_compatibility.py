@@ -31,7 +31,7 @@ from harness.topology import Shard, Topology
 from tests.conftest import require_server_binary, skip_unless_available
 from tests.environments import whole_plan
 from tests.environments.plans import lossy_failover, plan_options
-from tests.support.exploration import random_for, seeds, soak
+from tests.support.exploration import random_for, seeds, soak, soak_except
 from tests.support.external_servers import addresses, send_command
 from tests.support.live_redis import redis_server
 from tests.support.partial_server import CLOSE, UNKNOWN, partial_server
@@ -55,7 +55,9 @@ def simulated(target: str = "redis-model", **options: Any) -> Spec:
 
 
 @pytest.mark.system
-@pytest.mark.parametrize("workload", [soak(w) if w == "dialogues" else w for w in WORKLOADS])
+@pytest.mark.parametrize(
+    "workload", soak_except(WORKLOADS, "register", "replica-reads", "queue", "wait")
+)
 def test_workload_is_refused_or_valid_without_any_of_its_commands(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, workload: str
 ) -> None:

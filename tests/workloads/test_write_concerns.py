@@ -108,9 +108,7 @@ def test_requested_linearizability_covers_unconfirmed_writes(tmp_path, workload,
     assert (results.valid, results.claims[check].valid) == (False, False)
 
 
-@pytest.mark.parametrize(
-    "workload", soak_except(WITH_CONCERN, "register", "set", "list-append", "queue")
-)
+@pytest.mark.parametrize("workload", soak_except(WITH_CONCERN, "register", "set"))
 @pytest.mark.parametrize("seed", seeds(1))
 def test_a_history_that_passes_also_passes_with_a_write_concern(tmp_path, workload, seed):
     isolated = partition("one", 1, 2.5, "n3", ["n1", "n2"])

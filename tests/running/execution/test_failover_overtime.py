@@ -59,7 +59,7 @@ def short_run(folder, options):
     ("target", "nemesis", "obstacle"),
     [
         ("sentinel", "kill:victim=primary", "replica-priority=0"),
-        ("sentinel", "power:victim=primary", "quorum=3"),
+        soak("sentinel", "power:victim=primary", "quorum=3"),
         soak("sentinel", "partition-primary", "quorum=3"),
         soak("cluster", "pause:victim=primary", "cluster-replica-no-failover=yes"),
     ],

@@ -14,7 +14,7 @@ from harness.verdicts import VERDICT_NAMES
 from tests.simulation.real_servers.binaries import BINARIES, binary_named
 from tests.simulation.real_servers.failovers import failover_time_s
 from tests.simulation.real_servers.runs import TOPOLOGIES, run_on
-from tests.support.exploration import SEED, soak
+from tests.support.exploration import SEED, soak, soak_except
 
 pytestmark = pytest.mark.simulated_servers
 FIRST_SEED = SEED or 0
@@ -25,7 +25,9 @@ READING_REPLICAS = ("replica-reads", "sessions")
 HARMLESS_FAULTS = ("none", "slow", "reset", "cut-replication", "slow,clock-drift")
 
 
-@pytest.mark.parametrize("workload", WORKLOADS)
+@pytest.mark.parametrize(
+    "workload", soak_except(WORKLOADS, "blocking", "commands", "messages", "register", "set", "ttl")
+)
 def test_every_workload_runs(workload: str, tmp_path: Path) -> None:
     binary = binary_named(BINARIES[WORKLOADS.index(workload) % len(BINARIES)])
     results = run_on(binary, tmp_path, workload=workload, time_limit_s=3, rate=100).results

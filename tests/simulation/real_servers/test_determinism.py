@@ -17,7 +17,7 @@ import pytest
 from harness.history.record import Hashes
 from harness.spec import Spec
 from tests.conftest import ROOT, skip_unless_available
-from tests.simulation.real_servers.binaries import BINARIES, REDIS_7, REDIS_8, VALKEY
+from tests.simulation.real_servers.binaries import BINARIES, REDIS_7, REDIS_8
 from tests.simulation.real_servers.runs import TOPOLOGIES, effective_faults, run_on
 from tests.support.exploration import SEED, soak
 
@@ -43,7 +43,7 @@ FAULTS = (
 )
 WORKLOADS = ("set", "register", "list-append")
 # CI runs each binary and each topology once, and the other cases run nightly.
-SAMPLE = {(REDIS_7, "sentinel", 0), (REDIS_8, "redis", 0), (VALKEY, "cluster", 0)}
+SAMPLE = {(REDIS_7, "sentinel", 0), (REDIS_8, "redis", 0)}
 
 
 @contextlib.contextmanager

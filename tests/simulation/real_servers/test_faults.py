@@ -11,6 +11,7 @@ import pytest
 from tests.simulation.real_servers.bench import PORT, Bench
 from tests.simulation.real_servers.binaries import REDIS_7, binary_named
 from tests.simulation.real_servers.runs import effective_faults, fault, run_on
+from tests.support.exploration import soak_except
 from tests.support.runs.real import DURABLE
 
 pytestmark = pytest.mark.simulated_servers
@@ -27,7 +28,10 @@ DISK_FAULTS = (
 )
 
 
-@pytest.mark.parametrize("name", DISK_FAULTS)
+@pytest.mark.parametrize(
+    "name",
+    soak_except(DISK_FAULTS, "slow-disk", "failing-sync", "full-disk", "unreadable-disk", "damage"),
+)
 def test_a_disk_or_file_fault_has_an_effect(name: str, tmp_path: Path) -> None:
     checked = run_on(
         binary_named(REDIS_7), tmp_path, fault(name, 1, 3), time_limit_s=4, options=DURABLE

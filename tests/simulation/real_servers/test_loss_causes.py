@@ -14,7 +14,7 @@ from harness.native._core import NANOS
 from harness.results import plan_run
 from tests.simulation.real_servers.binaries import REDIS_7, REDIS_8, binary_named
 from tests.simulation.real_servers.runs import effective_faults, fault, spec_for
-from tests.support.exploration import seeds, soak_except
+from tests.support.exploration import seeds, soak, soak_except
 from tests.support.loss_oracle.oracle import Oracle
 from tests.support.loss_oracle.sampling import run_with_samples
 from tests.support.loss_oracle.scoring import Grade, Score, leading_loss
@@ -128,8 +128,8 @@ def test_oracle_and_product_find_the_scripted_cause(name: str, tmp_path: Path) -
     ("kind", "workload", "lossy_seed"),
     [
         ("redis", "register", 100),
-        ("sentinel", "list-append", 108),
-        ("cluster", "set", 0),
+        soak("sentinel", "list-append", 108),
+        soak("cluster", "set", 0),
         ("resharding", "counter", 0),
     ],
 )

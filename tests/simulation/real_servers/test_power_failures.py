@@ -16,6 +16,7 @@ from harness.report.run_summary import summarize
 from harness.results import Run
 from tests.simulation.real_servers.binaries import REDIS_7, REDIS_8, binary_named
 from tests.simulation.real_servers.runs import effective_faults, failed_checks, fault, run_on
+from tests.support.exploration import soak
 from tests.support.runs.real import DURABLE, in_environment
 
 # A power failure may keep any part of the unsynced writes, so there are several.
@@ -27,7 +28,7 @@ POWER_FAILURES_AT_S = (2.3, 4.6, 6.9, 9.2)
 )
 @pytest.mark.parametrize("rewrites", [False, True], ids=["plain", "rewrite"])
 @pytest.mark.parametrize(
-    ("appendfsync", "is_durable"), [("always", True), ("everysec", False), ("no", False)]
+    ("appendfsync", "is_durable"), [("always", True), ("everysec", False), soak("no", False)]
 )
 def test_only_appendfsync_always_survives_power_failures(
     appendfsync: str, is_durable: bool, rewrites: bool, environment: str, tmp_path: Path

@@ -61,7 +61,7 @@ def short_run(seed: int, options: dict[str, str], workload: str, nemesis: str) -
 
 
 @pytest.mark.system
-@pytest.mark.parametrize("seed", seeds(4))
+@pytest.mark.parametrize("seed", seeds(1, nightly=20))
 def test_the_reference_is_valid_with_any_small_values(seed: int, tmp_path: Path) -> None:
     workload, nemesis, shards = SCENARIOS[seed % len(SCENARIOS)]
     options = random_options(random.Random(seed)) | {"shards": str(shards)}

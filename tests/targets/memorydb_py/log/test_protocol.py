@@ -14,7 +14,7 @@ from harness.simulation.link import Delays
 from targets.memorydb_py.log.interface import Batch, Refused
 from targets.memorydb_py.log.storage.records import TRAILER_BYTES
 from targets.memorydb_py.thresholds import DEFAULTS
-from tests.support.exploration import amount, seeds
+from tests.support.exploration import amount, seeds, soak
 from tests.support.memorydb.log_operations import append_one_entry, become_log_writer
 from tests.targets.memorydb_py.logs import AZS, MS, Logs, entries, fail_if_trimmed
 
@@ -231,7 +231,7 @@ def test_a_power_loss_of_all_azs_loses_no_acknowledged_entry() -> None:
 
 
 @pytest.mark.parametrize("seed", seeds(1, 6))
-@pytest.mark.parametrize("size", [0, DEFAULTS.heavy_load_record_bytes])
+@pytest.mark.parametrize("size", [0, soak(DEFAULTS.heavy_load_record_bytes)])
 def test_acknowledged_entries_survive_random_faults_of_one_az_at_a_time(
     seed: int, size: int
 ) -> None:
