@@ -87,6 +87,7 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[DaskCluster]:
             daemon.stop()
 
 
+@pytest.mark.soak
 def test_a_matrix_and_a_selftest_run_on_dask(
     cluster: DaskCluster, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:

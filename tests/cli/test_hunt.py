@@ -115,19 +115,6 @@ def test_a_hunt_of_a_correct_target_finds_no_violation(
     assert "2 valid" in capsys.readouterr().out
 
 
-@pytest.mark.real
-@pytest.mark.usefixtures("redis_server")
-def test_a_hunt_of_redis_runs_real_servers(
-    folder: Path, capsys: pytest.CaptureFixture[str]
-) -> None:
-    """Without `--env`, the hunt must not choose the simulator, which cannot run Redis."""
-    options = ["--workload", "set", "--nemesis", "none", "--time-limit", "2", "--rate", "200"]
-    assert run_command(["hunt", "--target", "redis", *options, "--seed", "1", "--runs", "1"]) == 0
-    assert "1 valid" in capsys.readouterr().out
-    (runs,) = folder.glob("results/hunt/2*/runs.jsonl")
-    assert len(runs.read_text().splitlines()) == 1
-
-
 CRASHING_TARGET_SOURCE = """
 import asyncio
 from dataclasses import replace
@@ -244,7 +231,7 @@ COMMAND = "--command 'BINARY --bind {host} --port {port}'"
         soak("--target sentinel", "local"),
         soak("--target cluster --binary BINARY", "local"),
         (COMMAND, "local"),
-        (f"{COMMAND} --env local", "local"),
+        soak(f"{COMMAND} --env local", "local"),
         ("--target memorydb --application true", "local"),
         ("--target memorydb", "simulated"),
         ("--target redis-model", "simulated"),

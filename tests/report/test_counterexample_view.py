@@ -28,6 +28,7 @@ from harness.report.drawings.bars import Operation
 from harness.report.drawings.fault_markers import Mark
 from harness.report.page import render
 from harness.report.template import rendered
+from tests.support.exploration import soak
 from tests.support.runs.samples import RECORD
 
 pytestmark = pytest.mark.real
@@ -233,7 +234,7 @@ return [found, document.querySelectorAll(".picture").length];
 """
 
 
-@pytest.mark.parametrize("narrow", [False, True])
+@pytest.mark.parametrize("narrow", [soak(False), True])
 def test_labels_fit(browser: Chrome, tmp_path: Path, narrow: bool) -> None:
     """Random labels must not overlap or overflow, even in a diagram of the minimum width.
 

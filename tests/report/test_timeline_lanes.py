@@ -23,6 +23,7 @@ from harness.report.page import render
 from harness.report.timeline_lanes import Axis, Lag, Lane, Period, axis
 from harness.spec import Spec
 from tests.support.browsing import NARROW, WIDE, Keys, Page
+from tests.support.exploration import soak
 
 MS, SECOND = 1_000_000, 1_000_000_000
 PARTITION_RESULT = {
@@ -379,7 +380,12 @@ def test_the_url_restores_zoom_series_and_filters(report_page: Page, run: Path) 
 
 @pytest.mark.parametrize(
     "fragment",
-    ["%", "from=x&to=2&hide=%ff", "from=3&to=1&type=none", "from=9&to=Infinity&outcome=1&follow=x"],
+    [
+        soak("%"),
+        "from=x&to=2&hide=%ff",
+        soak("from=3&to=1&type=none"),
+        "from=9&to=Infinity&outcome=1&follow=x",
+    ],
 )
 def test_a_bad_fragment_is_ignored(page: Page, run: Path, fragment: str) -> None:
     page.open("about:blank")

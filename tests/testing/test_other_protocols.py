@@ -89,7 +89,7 @@ def test_a_crash_of_an_unrecorded_database_is_invalid(harness: Harness, echo_fil
     assert "invalid   crashes" in down.stdout
 
 
-@pytest.mark.parametrize("described", [True, False])
+@pytest.mark.parametrize("described", [True, soak(False)])
 def test_the_fixture_forwards_any_protocol_unchanged(
     tmp_path: Path, echo_file: Path, described: bool
 ) -> None:

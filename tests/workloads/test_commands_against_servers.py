@@ -13,7 +13,7 @@ import pytest
 from harness.inputs.credentials import Credentials
 from harness.redis.client import RedisConnection, error_code
 from targets.engine.models.sequential import CommandModel
-from tests.support.exploration import amount, seeds
+from tests.support.exploration import amount, seeds, soak
 from tests.support.generated_commands import model_mismatches, run_generated_operations
 from tests.support.live_redis import redis_server
 
@@ -26,7 +26,7 @@ OPTIONS = {"redis-6.2": ("--zset-max-ziplist-value", "1mb")}
 
 
 @pytest.mark.parametrize("seed", seeds(1, nightly=1))
-@pytest.mark.parametrize("name", ["redis-6.2", "redis-7.0", "valkey-9.1"])
+@pytest.mark.parametrize("name", [soak("redis-6.2"), "redis-7.0", "valkey-9.1"])
 def test_model_matches_every_reply_of_a_real_server(tmp_path: Path, name: str, seed: int) -> None:
     async def find_mismatches(port: int) -> list[object]:
         connection = RedisConnection(("127.0.0.1", port), Credentials(), 5.0)

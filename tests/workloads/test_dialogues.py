@@ -174,6 +174,9 @@ def test_only_a_complete_dialogue_returns_its_connections_to_the_pool(
 
 
 @pytest.mark.real
+@pytest.mark.parametrize(
+    "any_server", [soak("redis-6.2"), "redis-7.0", soak("valkey-9.1")], indirect=True
+)
 def test_shifted_reply_to_role_is_a_violation_and_not_a_demotion(
     tmp_path: Path, any_server: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -256,6 +259,9 @@ def test_what_dialogues_have_no_use_for_is_refused(tmp_path: Path, given: dict) 
 
 
 @pytest.mark.real
+@pytest.mark.parametrize(
+    "any_server", [soak("redis-6.2"), soak("redis-7.0"), "valkey-9.1"], indirect=True
+)
 def test_dialogues_are_valid_on_a_real_server(tmp_path: Path, any_server: Path) -> None:
     results = run_dialogues(
         tmp_path, target="redis", binary=str(any_server), time_limit_s=4.0, seed=1

@@ -180,7 +180,7 @@ def test_cluster_takes_a_prefix_without_a_hash_tag(tmp_path: Path) -> None:
         assert any("lacks +role" in each for each in results.warnings)
 
 
-@pytest.mark.parametrize("driver", [None, "redis-py"])
+@pytest.mark.parametrize("driver", [None, soak("redis-py")])
 def test_client_key_may_be_in_its_own_file(tmp_path: Path, driver: str | None) -> None:
     servers = Servers(tmp_path, require_server_binary("redis-7.0"), tls=True)
     with contextlib.closing(servers):

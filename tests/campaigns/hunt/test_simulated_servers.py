@@ -214,6 +214,7 @@ def test_an_escape_is_an_unknown_run(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.mark.real
+@pytest.mark.soak
 def test_a_finding_replays_and_has_a_minimized_regression_test(tmp_path, monkeypatch, capsys):
     binary_named(VALKEY)
     monkeypatch.chdir(tmp_path)

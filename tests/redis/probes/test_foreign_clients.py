@@ -129,6 +129,9 @@ def run_application(
     return results, seen.what
 
 
+@pytest.mark.parametrize(
+    "any_server", [soak("redis-6.2"), "redis-7.0", soak("valkey-9.1")], indirect=True
+)
 def test_application_commands_are_not_counted_as_foreign(tmp_path: Path, port: int) -> None:
     results, seen = run_application(tmp_path, port, BUSY_APPLICATION)
     assert seen == UnrecordedTrafficSeen()

@@ -96,6 +96,7 @@ def refused_by(port):
 
 @pytest.mark.real
 @pytest.mark.slow
+@pytest.mark.soak
 def test_malformed_forms_of_all_commands_leave_a_run_valid(tmp_path):
     with redis_server(tmp_path) as port:
         forms = refused_by(port)

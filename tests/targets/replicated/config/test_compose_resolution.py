@@ -178,7 +178,7 @@ def resolved_by_compose(folder):
 
 
 @pytest.mark.real
-@pytest.mark.parametrize("seed", seeds(25, nightly=500))
+@pytest.mark.parametrize("seed", seeds(10, nightly=500))
 def test_the_service_is_the_one_that_compose_resolves(tmp_path, monkeypatch, seed):
     skip_unless_available("COMPOSE" in os.environ, "set COMPOSE to docker-compose")
     rng = random.Random(seed)
