@@ -23,7 +23,7 @@ from tests.environments.plans import (
 from tests.support.conditions import wait_until
 from tests.support.daemon import Daemon
 from tests.support.dockerd import Engine
-from tests.support.exploration import soak
+from tests.support.exploration import soak_except
 from tests.support.hosts import SshHosts
 
 PORT, SENTINEL_PORT = 7400, 27400
@@ -33,10 +33,6 @@ TARGETS = {
     "cluster": ["--target", "cluster"],
     "etcd": [str(Path(__file__).resolve().parents[2] / "examples/etcd.toml")],
 }
-
-
-def each_kind(in_ci: str):
-    return pytest.mark.parametrize("kind", [k if k == in_ci else soak(k) for k in TARGETS])
 
 
 def commands(kind: str, host: str, hosts: Sequence[str]) -> dict[str, list[str]]:
@@ -123,7 +119,7 @@ def assert_valid_under_faults(result: RunResult) -> None:
     assert result.effects("kill") == 1
 
 
-@each_kind(in_ci="sentinel")
+@pytest.mark.parametrize("kind", soak_except(TARGETS, "sentinel"))
 def test_addresses_and_ssh_services(kind: str, ssh: SshHosts, tmp_path: Path) -> None:
     port = SENTINEL_PORT if kind == "sentinel" else PORT
     nodes = ",".join(f"{address}:{port}" for address in ssh.addresses)
@@ -135,7 +131,8 @@ def test_addresses_and_ssh_services(kind: str, ssh: SshHosts, tmp_path: Path) ->
         assert_valid_under_faults(harness(tmp_path, *options, *ssh.options, "--service", "db"))
 
 
-@each_kind(in_ci="etcd")
+@pytest.mark.soak
+@pytest.mark.parametrize("kind", TARGETS)
 def test_compose(kind: str, engine: Engine, tmp_path: Path) -> None:
     hosts = ["db1", "db2", "db3"]
     services = {

@@ -106,6 +106,7 @@ def test_a_scaled_service_that_restarts_loses_writes_unless_the_server_is_durabl
     wait_until(lambda: all(writes_directly(engine, each) for each in containers), 0.2)
 
 
+@pytest.mark.soak
 def test_a_service_follows_the_sentinels(engine: Engine, tmp_path: Path) -> None:
     start_sentinel_project(engine, tmp_path)
     discover = "set -- $($CLI -h sentinel-1 -p 26379 sentinel get-master-addr-by-name shop)"
@@ -115,6 +116,7 @@ def test_a_service_follows_the_sentinels(engine: Engine, tmp_path: Path) -> None
     assert result.results["claims"]["kept-writes"]["valid"] is False
 
 
+@pytest.mark.soak
 def test_a_service_follows_cluster_redirections_and_suffers_command_faults(
     engine: Engine, tmp_path: Path
 ) -> None:

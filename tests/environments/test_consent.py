@@ -277,7 +277,11 @@ def test_the_reserve_grows_with_the_load() -> None:
 @pytest.mark.real
 @pytest.mark.parametrize(
     ("policy", "harm"),
-    [("allkeys-lru", "evict some of 1,000"), ("volatile-ttl", "evict"), ("noeviction", "reject")],
+    [
+        ("allkeys-lru", "evict some of 1,000"),
+        soak("volatile-ttl", "evict"),
+        ("noeviction", "reject"),
+    ],
 )
 def test_a_workload_is_refused_on_a_nearly_full_server(servers, tmp_path, policy, harm) -> None:
     port = serve(servers)

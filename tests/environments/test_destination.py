@@ -29,7 +29,7 @@ def destination_of(servers: Servers) -> str:
     "command",
     [
         "run --json --nemesis copy",
-        "matrix --json --runs 2 --jobs 1 --nemesis copy --",
+        soak("matrix --json --runs 2 --jobs 1 --nemesis copy --"),
         soak("hunt --runs 1 --workload register --nemesis copy"),
     ],
 )

@@ -228,6 +228,7 @@ def test_a_run_whose_containers_are_removed_ends_with_a_verdict(
     assert "the log file of n1 was deleted" in result.out
 
 
+@pytest.mark.soak
 def test_the_log_of_memorydb_in_existing_containers_is_audited(
     engine: Engine, tmp_path: Path
 ) -> None:
@@ -256,6 +257,7 @@ def test_the_log_of_memorydb_in_existing_containers_is_audited(
         assert result.results["claims"]["log-audit"]["valid"] is True
 
 
+@pytest.mark.soak
 def test_control_path_survives_all_partitions(engine: Engine, tmp_path: Path) -> None:
     program = [
         sys.executable,

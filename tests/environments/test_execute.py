@@ -179,6 +179,7 @@ def test_programs_in_namespaces(tmp_path: Path) -> None:
     Scenario(make("netns", tmp_path)).run()
 
 
+@pytest.mark.soak
 @pytest.mark.real
 def test_programs_in_containers(tmp_path: Path, engine) -> None:
     argv = [*engine.prefix, *python_running("docker", tmp_path)]

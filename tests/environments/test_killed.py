@@ -158,7 +158,7 @@ def _ensure_compose_project(engine: Engine) -> None:
 
 
 IN_CI = {
-    kill_during_startup: ("local", "docker"),
+    kill_during_startup: ("local",),
     kill_during_first_fault: ("local", "netns", "docker", "external"),
     kill_at_random: (),
 }

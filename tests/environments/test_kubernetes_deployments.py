@@ -212,6 +212,7 @@ def test_the_primary_service_works_after_a_failover(kubernetes: Namespace, tmp_p
     assert "discovery missed a member: redis-2.peers:6379, a replica of n1" in result.err
 
 
+@pytest.mark.soak
 def test_the_repair_commands_need_only_kubectl(kubernetes: Namespace, tmp_path: Path) -> None:
     kubernetes.deploy("replication")
     replicas, laptop = ("redis-1.peers", "redis-2.peers"), kubernetes.cluster.laptop_prefix

@@ -197,6 +197,7 @@ def test_the_cluster_recovers_from_a_harness_that_is_killed_in_a_fault(replicate
     assert not [pid for pid in children if Path(f"/proc/{pid}/exe").exists()]
 
 
+@pytest.mark.soak
 def test_runs_share_one_ephemeral_container_and_remove_their_rules(replicated, tmp_path):
     plan = sequential_fault_options(tmp_path, "partition-primary")
     options = *replicated.options(), "--image", IMAGE, *plan, *OVERTIME
@@ -254,6 +255,7 @@ def test_policies_are_respected_and_quoted(single, tmp_path):
     assert items(single, "pods") == before
 
 
+@pytest.mark.soak
 def test_a_broken_port_forward_reopens_and_is_not_an_outage_of_the_database(single, tmp_path):
     prefix = restricted(single, tmp_path, "attach", "port-forward")
     options = *single.options(), *SECRET, "--time-limit", "12", "--max-unavailable", "1s"

@@ -17,6 +17,7 @@ from tests.conftest import skip_unless_available
 from tests.environments.conftest import harness
 from tests.support.conditions import wait_until
 from tests.support.environments.deployments import Deployment, case
+from tests.support.exploration import soak
 
 pytestmark = pytest.mark.real
 
@@ -86,7 +87,7 @@ def test_an_image_runs_whatever_its_entry_point(tmp_path: Path, engine) -> None:
 
 @pytest.mark.parametrize(
     ("start", "message"),
-    [("no-such-server {port}", "pass --image"), ("sleep --port {port}", "unrecognized option")],
+    [("no-such-server {port}", "pass --image"), soak("sleep --port {port}", "unrecognized option")],
 )
 def test_a_container_that_cannot_start_gives_the_reason(
     tmp_path: Path, engine, start: str, message: str

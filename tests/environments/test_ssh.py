@@ -39,6 +39,7 @@ def wait_until_restored(ssh: SshHosts, before: dict[str, object], seconds: float
     return time.monotonic() - began
 
 
+@pytest.mark.soak
 @pytest.mark.usefixtures("services")
 def test_a_failover_of_services_loses_orders_of_an_application(
     ssh: SshHosts, tmp_path: Path

@@ -135,6 +135,7 @@ def test_every_node_names_the_new_address(fields: dict[str, Any], tmp_path: Path
             assert all(cluster.set(f"order:{number}", "paid") for number in range(20))
 
 
+@pytest.mark.soak
 @pytest.mark.real
 def test_sentinels_can_promote_nodes_that_have_moved(tmp_path: Path) -> None:
     with Database(Spec(target="sentinel", nodes=2), tmp_path) as database:
