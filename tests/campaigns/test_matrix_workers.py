@@ -12,6 +12,7 @@ from harness.campaigns.workers import workers
 from harness.cli import run_command
 from harness.results import Run
 from harness.verdicts import USAGE
+from tests.support.exploration import soak
 
 pytestmark = pytest.mark.system
 
@@ -35,7 +36,7 @@ def test_simulated_runs_share_a_worker_and_report_their_errors(tmp_path: Path) -
     assert f"pid-{os.getpid()}-" not in result.error
 
 
-@pytest.mark.parametrize("target", ["redis-model", "memorydb"])
+@pytest.mark.parametrize("target", [soak("redis-model"), "memorydb"])
 def test_a_run_in_a_used_worker_has_the_history_of_its_own_command(target, tmp_path: Path) -> None:
     matrix = Matrix(targets=("memorydb", target), nemeses=("kill",), seeds=2, options=OPTIONS)
     *_, last = results_of(matrix, tmp_path, run_command)

@@ -4,7 +4,6 @@ import hashlib
 import json
 import shutil
 import subprocess
-import sys
 from pathlib import Path
 
 import msgspec
@@ -14,6 +13,7 @@ from consistency_harness import pytest_plugin as plugin
 from harness.campaigns.server_fingerprint import server_fingerprint
 from harness.cli.commands import run_command
 from harness.history.record import RunRecord
+from tests.campaigns.regression_tests import PYTEST
 from tests.support.environments.custom_targets import describe
 from tests.support.fault_plans import plan_file
 from tests.support.scripted_runs import fault, partition
@@ -184,16 +184,7 @@ def test_pytest_skips_generated_tests_whose_timing_has_changed(tmp_path, monkeyp
     test.with_suffix(".json").write_text(json.dumps(plan))
     Path("empty.json").write_text(json.dumps(plan | {"plan": [], "operations": []}))
     Path("test_old.py").write_text(OLD_TESTS)
-    command = [
-        sys.executable,
-        "-m",
-        "pytest",
-        "-rsp",
-        "-p",
-        "no:cacheprovider",
-        test,
-        "test_old.py",
-    ]
+    command = [*PYTEST, "-rsp", "-p", "no:cacheprovider", test, "test_old.py"]
     out = subprocess.run(command, capture_output=True, text=True, check=False).stdout
     assert "1 passed, 2 skipped" in out, out
     assert "PASSED test_old.py::test_set_written_by_hand" in out

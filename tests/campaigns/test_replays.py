@@ -72,8 +72,8 @@ def hashes_in_this_process(tmp_path: Path, run_spec: Spec) -> dict:
 @pytest.mark.parametrize(
     ("python", "seed"),
     [
-        *((sys.executable, seed) for seed in SEEDS[:2]),
-        *(soak(sys.executable, seed) for seed in SEEDS[2:]),
+        *(soak(sys.executable, seed) for seed in (SEEDS[0], *SEEDS[2:])),
+        (sys.executable, SEEDS[1]),  # in CI an odd seed, which also compares the two parsers
         *(soak(python, seed) for python in OTHER_PYTHONS for seed in SEEDS[:5]),
     ],
     ids=lambda value: "this Python" if value == sys.executable else None,

@@ -5,7 +5,6 @@ import json
 import re
 import shutil
 import subprocess
-import sys
 from pathlib import Path
 
 import pytest
@@ -16,8 +15,9 @@ from harness.cli.commands import run_command
 from harness.errors import HistoryError
 from harness.judging.failures import failures
 from harness.results import Run
+from tests.campaigns.regression_tests import PYTEST
 from tests.conftest import require_server_binary
-from tests.support.exploration import seeds, soak
+from tests.support.exploration import seeds, soak, soak_except
 from tests.support.fault_plans import plan_file
 from tests.support.scripted_runs import AZS, fault, partition
 
@@ -83,7 +83,7 @@ def run_regression_test(folder, old="", new=""):
     (test,) = folder.glob("test_*.py")
     assert old in test.read_text()
     test.write_text(test.read_text().replace(old, new))
-    command = [sys.executable, "-m", "pytest", "-q", "-p", "no:cacheprovider", test]
+    command = [*PYTEST, "-q", "-p", "no:cacheprovider", test]
     return subprocess.run(command, capture_output=True, text=True, check=False).stdout
 
 
@@ -103,7 +103,7 @@ def assert_each_step_cites(failure, moved, capsys):
 
 @pytest.mark.system
 @pytest.mark.parametrize("seed", seeds(1, 3))
-@pytest.mark.parametrize("kind", FAILURES)
+@pytest.mark.parametrize("kind", soak_except(FAILURES, "a gate"))
 def test_a_failure_survives_each_step(kind, seed, capsys):
     options, faults, check, promise = FAILURES[kind]
     original = fail(options, faults, seed)
@@ -129,7 +129,7 @@ def test_a_gate_that_failed_shows_the_commands(capsys):
 @pytest.mark.parametrize(
     ("bug", "options", "faults"),
     [
-        ("reply-before-commit", "--workload set --rate 60 --concurrency 3", CUT),
+        soak("reply-before-commit", "--workload set --rate 60 --concurrency 3", CUT),
         soak("reads-not-held", "--rate 300", CUT),
         soak("lease-not-checked", "--rate 200 --clients stubborn", LOG_CUT),
     ],

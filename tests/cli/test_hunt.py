@@ -19,6 +19,7 @@ from harness.formats.folders import find_history_files
 from harness.hunting import hunt_config_of
 from harness.results import Run
 from harness.spec import Spec
+from tests.campaigns.regression_tests import PYTEST
 from tests.support.exploration import soak
 
 BUG = "reply-before-commit"
@@ -49,7 +50,7 @@ def folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
 
 def pytest_passes(test: Path) -> bool:
     done = subprocess.run(
-        [sys.executable, "-m", "pytest", "-q", test],
+        [*PYTEST, "-q", test],
         cwd=test.parent,
         capture_output=True,
         text=True,

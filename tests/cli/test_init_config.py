@@ -301,7 +301,7 @@ CLUSTER_SAMPLE = [
 @pytest.mark.parametrize(
     ("options", "advice"),
     [
-        (CLUSTER_SAMPLE, [FSYNC]),
+        soak(CLUSTER_SAMPLE, [FSYNC]),
         *(soak([f"--seed={seed}"], [FSYNC, "all remedies"]) for seed in (1, 2, 3)),
     ],
     ids=["sample", "seed 1", "seed 2", "seed 3"],

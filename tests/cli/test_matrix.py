@@ -81,6 +81,7 @@ def test_a_run_that_is_killed_is_an_error(folder: Path, capsys: pytest.CaptureFi
 
 
 @pytest.mark.system
+@pytest.mark.soak
 def test_a_matrix_can_be_read_from_a_file(folder: Path, capsys: pytest.CaptureFixture[str]) -> None:
     (folder / "m.toml").write_text(
         '[[matrix]]\ntargets = ["memorydb"]\nnemeses = ["none", "kill"]\n'
