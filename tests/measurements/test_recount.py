@@ -100,7 +100,7 @@ def test_a_pause_that_is_shorter_than_a_dialogue_exceeds_a_limit(tmp_path):
 
 @pytest.mark.simulated_servers
 @pytest.mark.parametrize(
-    "workload", ["list-append", "register", *map(soak, ["rw-register", "counter", "queue"])]
+    "workload", ["register", *map(soak, ["list-append", "rw-register", "counter", "queue"])]
 )
 @pytest.mark.parametrize("is_durable", [False, True])
 def test_the_writes_that_a_restart_erases_were_not_available(workload, is_durable, tmp_path):

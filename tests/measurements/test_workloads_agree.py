@@ -4,7 +4,7 @@ import pytest
 
 from harness.history.record import PlannedFault
 from tests.measurements.runs import text_of
-from tests.support.exploration import soak_except
+from tests.support.exploration import soak, soak_except
 from tests.support.scripted_runs import simulate
 
 pytestmark = [pytest.mark.slow, pytest.mark.system]
@@ -61,7 +61,7 @@ def test_the_time_of_an_isolated_and_replaced_primary_is_unavailable(workload, t
         pytest.param([FAILOVER], {}, id="failover without a partition"),
         pytest.param([ISOLATION, FAILOVER], {"write_concern": "wait=1"}, id="write concern"),
         pytest.param([ISOLATION], {"target": "memorydb"}, id="fenced"),
-        pytest.param([FAILOVER], {"target": "memorydb"}, id="handover"),
+        soak([FAILOVER], {"target": "memorydb"}, id="handover"),
     ],
 )
 def test_writes_that_survive_are_not_deducted(faults, options, tmp_path):

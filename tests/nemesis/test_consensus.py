@@ -201,7 +201,7 @@ def test_only_orderly_exits_of_the_departing_member_are_excused(tmp_path: Path) 
 
 @pytest.mark.system
 @pytest.mark.parametrize("storm", [False, True])
-@pytest.mark.parametrize("seed", seeds(2, 20))
+@pytest.mark.parametrize("seed", seeds(1, 20))
 def test_overlapping_faults_leave_a_whole_cluster(seed: int, storm: bool, tmp_path: Path) -> None:
     nodes = 3 + seed % 2 * 2
     results, _ = simulate(

@@ -13,7 +13,7 @@ from harness.history.results import Results
 from harness.redis.checkers import pubsub as claim
 from targets.memorydb_py.node.channels import PubSubChannels
 from targets.memorydb_py.node.execution import Execution
-from tests.support.exploration import seeds
+from tests.support.exploration import seeds, soak_except
 from tests.support.scripted_runs import fault, operation, simulate
 
 pytestmark = pytest.mark.system
@@ -36,7 +36,7 @@ def run_scenario(folder: Path, scenario: str, **spec_fields: Any) -> Results:
 
 
 @pytest.mark.parametrize("seed", seeds(1))
-@pytest.mark.parametrize("scenario", SCENARIOS)
+@pytest.mark.parametrize("scenario", soak_except(SCENARIOS, "move-slots", "cut-and-kill"))
 def test_the_reference_is_valid(tmp_path: Path, scenario: str, seed: int) -> None:
     results = run_scenario(tmp_path, scenario, seed=seed, time_limit_s=3, rate=150, concurrency=20)
     assert results.valid is True, results.why

@@ -7,6 +7,7 @@ from collections import Counter
 import pytest
 
 from tests.extensions.faulty_servers import FaultyRedisModel
+from tests.support.exploration import soak
 from tests.support.scripted_runs import simulate
 
 pytestmark = pytest.mark.system
@@ -17,7 +18,7 @@ def run(folder, server, workload):
     return simulate(folder, target=target, workload=workload, rate=200, time_limit_s=2, seed=1)
 
 
-@pytest.mark.parametrize("workload", ["replica-reads", "list-append", "rw-register"])
+@pytest.mark.parametrize("workload", ["replica-reads", "list-append", soak("rw-register")])
 @pytest.mark.parametrize(
     ("server", "valid"), [("FaultyRedisModel", True), ("TargetCachesPlainReads", False)]
 )

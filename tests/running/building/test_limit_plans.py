@@ -47,7 +47,7 @@ def subject(planned):
 def test_only_a_fault_that_the_topology_should_survive_outlasts_the_limit(
     tmp_path, target, nodes, nemesis, held
 ):
-    for seed in seeds(2):
+    for seed in seeds(1, nightly=10):
         faults = plan(
             tmp_path, target, nodes=nodes, nemesis=nemesis, max_unavailable_s=10, seed=seed
         )

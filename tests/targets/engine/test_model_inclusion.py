@@ -13,7 +13,7 @@ from targets.engine.models.recorded import RecordedCommands
 from targets.engine.models.replies import renormalize_reply
 from targets.engine.models.sequential import TIME_MS, CommandModel
 from tests.support.command_shapes import KEYS, RandomCommands
-from tests.support.exploration import seeds
+from tests.support.exploration import seeds, soak
 
 ALL_KEYS = {key for keys in KEYS.values() for key in keys}
 STEPS = 400
@@ -59,7 +59,9 @@ def compare_models(server: str, rng: random.Random) -> Counter[str]:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", seeds(1, 15))
-@pytest.mark.parametrize("server", ["Redis 6.2.14", "Redis 7.0.15", "Redis 8.8.0", "Valkey 9.1.0"])
+@pytest.mark.parametrize(
+    "server", [soak("Redis 6.2.14"), "Redis 7.0.15", soak("Redis 8.8.0"), "Valkey 9.1.0"]
+)
 def test_tolerant_model_accepts_whatever_the_strict_model_accepts(server: str, seed: int) -> None:
     outcomes = compare_models(server, random.Random(f"{server} {seed}"))
     assert min(outcomes["accepted"], outcomes["rejected"]) > STEPS / 10

@@ -55,8 +55,8 @@ def random_run(folder, seed, *, restarts, has_backlog=True, has_aof=False):
     return shard
 
 
-def seeds(count):
-    return range(SEED or 0, (SEED or 0) + amount(count, 20 * count))
+def seeds(count, nightly=None):
+    return range(SEED or 0, (SEED or 0) + amount(count, nightly or 20 * count))
 
 
 @pytest.mark.parametrize("seed", seeds(8))
@@ -84,7 +84,7 @@ def test_a_counter_that_is_lost_twice_and_recreated_has_not_expired(tmp_path):
 @pytest.mark.parametrize("has_aof", [True, False])
 @pytest.mark.parametrize("has_backlog", [True, False])
 # In seed 4832, the last reads of a restarted primary miss a write that no cut decides.
-@pytest.mark.parametrize("seed", sorted({*seeds(20), 4832}))
+@pytest.mark.parametrize("seed", sorted({*seeds(8, nightly=400), 4832}))
 def test_restarts_give_no_wrong_verdict(tmp_path, seed, has_backlog, has_aof):
     shard = random_run(
         tmp_path, seed, restarts=0.6 if has_backlog else 1, has_backlog=has_backlog, has_aof=has_aof

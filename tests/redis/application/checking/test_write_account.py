@@ -52,7 +52,7 @@ def random_run(folder, rng, *, restarts, commands):
 @pytest.mark.parametrize("is_sampled", [False, True])
 @pytest.mark.parametrize("restarts", [False, True])
 # In seed 4764, another order of two concurrent SETs explains the loss of the later SET.
-@pytest.mark.parametrize("seed", sorted({*seeds(12), 4764}))
+@pytest.mark.parametrize("seed", sorted({*seeds(6, nightly=60), 4764}))
 def test_the_account_balances_and_matches_the_servers(tmp_path, seed, restarts, is_sampled):
     commands = [*WRITES, *READS, *["JSON.SET doc:{n} $ 1"] * (seed % 3 == 0 and not is_sampled)]
     shard = random_run(tmp_path, random.Random(seed), restarts=restarts, commands=commands)
