@@ -316,13 +316,23 @@ def server(tmp_path: Path) -> Iterator[Database]:
         yield started
 
 
+@pytest.fixture(scope="module")
+def shared_server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Database]:
+    spec = Spec(target="redis", nodes=1, options={"save": "3600 1000"})
+    with Database(spec, tmp_path_factory.mktemp("shared-server")) as started:
+        yield started
+
+
 @witnesses(*((name, HOLD) for name in BLOCKS_WRITES))
 @pytest.mark.real
+@pytest.mark.xdist_group("holds")
 @pytest.mark.parametrize("name", BLOCKS_WRITES)
-def test_writes_fail_throughout_the_hold(name: str, server: Database) -> None:
-    with connect(server, "n1", timeout_s=REAL_MINIMUM_S) as client:
+def test_writes_fail_throughout_the_hold(name: str, shared_server: Database) -> None:
+    with connect(shared_server, "n1") as client:
+        assert client.set("key", "value"), "the previous case's fault is healed"
+    with connect(shared_server, "n1", timeout_s=REAL_MINIMUM_S) as client:
         client.ping()
-        with server.fault(name, victim="n1", **BLOCKS_WRITES[name]):
+        with shared_server.fault(name, victim="n1", **BLOCKS_WRITES[name]):
             time.sleep(REAL_MINIMUM_S)
             with pytest.raises(redis.RedisError):
                 client.set("key", "value")
