@@ -176,6 +176,8 @@ def test_the_github_action_builds_once_and_fails_on_a_violation(runner: Runner) 
     Job(runner, "first").execute(*prepare)
     builds = (runner.home / "builds").read_text()
     job = Job(runner, "second")
+    # The first job installed only pip, and a copy is cheaper than installing pip again.
+    run_step(runner, "cp -a first/harness-venv second")
     job.execute(*prepare, install)
     # A further use in the same job, with a package. Its virtual environment exists already.
     with_package = Job(runner, "second", package=run_step(runner, "ls wheels/*"))
