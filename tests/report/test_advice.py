@@ -48,6 +48,7 @@ from harness.running.execution.record import build_run_record
 from harness.running.resolution.resolving import workload_of
 from harness.wording import remedies
 from targets.replicated.failover_conditions import TILT
+from tests.support.exploration import soak
 
 pytestmark = pytest.mark.slow
 
@@ -179,8 +180,14 @@ def suggested_commands(record: RunRecord) -> Iterator[str]:
             yield f"{base} {flag} {value or EXAMPLE_VALUES.get(flag, 40)}"
 
 
-@pytest.mark.parametrize("target", TARGETS)
-@pytest.mark.parametrize("runs", [2, pytest.param(46, marks=pytest.mark.soak)])
+@pytest.mark.parametrize(
+    ("runs", "target"),
+    [
+        # The sample for Redis is costly, and the test of rare cases covers that target in CI.
+        *(soak(2, target) if target == "redis" else (2, target) for target in TARGETS),
+        *(soak(46, target) for target in TARGETS),
+    ],
+)
 def test_every_suggestion_resolves(target: str, runs: int) -> None:
     rng = random.Random(f"{target} {runs}")
     clients = [*(f"--workload {name}" for name in names("harness.workloads")), *CLIENTS] * 20

@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from harness import Client, Database
-from harness.campaigns.hunt.generator import RANDOM_RUN_PERIOD, SpecGenerator
+from harness.campaigns.hunt.generator import MAX_ATTEMPTS, RANDOM_RUN_PERIOD, SpecGenerator
 from harness.campaigns.hunt.space import SearchSpace, scenario_setup
 from harness.environments.protocol import ProcessSpec
 from harness.errors import UsageError
@@ -250,7 +250,8 @@ def test_explicit_options_are_not_randomized() -> None:
 
 
 @pytest.mark.slow
-def test_a_target_that_can_not_be_run_is_refused() -> None:
+def test_a_target_that_can_not_be_run_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("harness.campaigns.hunt.generator.MAX_ATTEMPTS", amount(20, MAX_ATTEMPTS))
     with pytest.raises(UsageError, match="cannot be simulated"):
         SpecGenerator("redis", 0)
     with pytest.raises(UsageError, match="needs at least two shards"):
