@@ -130,6 +130,7 @@ class Filters {
     this.table.grid.setAttribute("aria-busy", "true");
     try {
       const rows = await selected(this.all, this.commands, wanted, signal);
+      signal.throwIfAborted(); // a search that never yielded has not noticed a newer one
       if (grown && !wanted.slowest) this.table.grow(rows);
       else this.table.show(rows, !wanted.slowest);
       this.count.textContent =
