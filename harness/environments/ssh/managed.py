@@ -196,10 +196,7 @@ class SshEnvironment(OnRealNetwork, Preloading):
         require_command_line(spec)
         await self.prepare_start(spec)
         spec = await self.intercepted(spec)
-        if self._states.get(spec.name) == "dead" and spec.name not in self._exited:
-            await self._run_on_host(spec.name, scripts.await_exit(self._hosts.folder, spec.name))
-            # Record the exit now, because the new start erases the exit code.
-            await self._poll_host(self.processes[spec.name])
+        await self._record_exit(spec.name)  # the new start erases the exit code
         await self._register_location(spec.name)
         self._start_counts[spec.name] = self._start_counts.get(spec.name, 0) + 1
         self._killed.pop(spec.name, None)
@@ -219,6 +216,12 @@ class SshEnvironment(OnRealNetwork, Preloading):
         )
         self._states[spec.name] = "running"
         await self.proxy.refuse(spec.name, refuse=False)
+
+    async def _record_exit(self, process: str) -> None:
+        """Record the exit of a dead process, whose exit code is written shortly after its death."""
+        if self._states.get(process) == "dead" and process not in self._exited:
+            await self._run_on_host(process, scripts.await_exit(self._hosts.folder, process))
+            await self._poll_host(self.processes[process])
 
     async def kill(self, process: str, *, drop_held: bool = False) -> None:
         await self._poll_host(self.processes[process])  # an earlier exit must not count as expected
@@ -313,6 +316,7 @@ class SshEnvironment(OnRealNetwork, Preloading):
                 await self._poll_host(node)  # notices exits since the last poll
         for process in self._states:
             try:
+                await self._record_exit(process)
                 text = found[process] = await self._read_log(process)
             except EnvironmentFailed:
                 found[process] = None
