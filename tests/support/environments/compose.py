@@ -95,7 +95,7 @@ def start_sentinel_project(engine: Engine, folder: Path) -> None:
     for replica in replicas:
         send_commands(replica, f"REPLICAOF {addresses['redis']} 6379\n")
     # A Sentinel that misses a replica does not poll again for 10 s.
-    send_commands("redis", "SET ready 1\nWAIT 2 10000\n")
+    send_commands("redis", "SET ready 1\nDEL ready\nWAIT 2 10000\n")
     for service, settings in zip(sentinels, (CANDIDATE, VOTER, VOTER), strict=True):
         send_commands(service, MONITOR_COMMANDS.format(host=addresses["redis"], **settings), 26379)
     # A failover needs Sentinels that know each other.
