@@ -76,6 +76,7 @@ def test_a_command_has_its_stated_verdict(
     assert_verdict(nothing_left, f"{command} --overtime 60", verdict, "lost write")
 
 
+@pytest.mark.soak
 @pytest.mark.real
 def test_a_cell_of_the_etcd_matrix_is_valid(nothing_left):
     skip_unless_available(shutil.which("etcd"), "etcd is not installed")

@@ -435,6 +435,7 @@ def test_reference_is_valid_on_a_custom_log(tmp_path: Path, nemesis: str) -> Non
     assert run_command(["replay", str(run.path)]) == 0
 
 
+@pytest.mark.soak
 @pytest.mark.real
 def test_reference_is_valid_with_an_engine_in_another_process(
     nothing_left: Path, monkeypatch: pytest.MonkeyPatch

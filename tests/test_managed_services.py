@@ -172,6 +172,7 @@ def test_a_trial_run_requests_no_failover(kind, tmp_path):
     outcome.expect(code=0, requests=0, failovers=0)
 
 
+@pytest.mark.soak
 @pytest.mark.parametrize(("kind", "loss_s", "code"), [soak("memorydb", 0, 0), ("cluster", 2, 1)])
 def test_the_verdict_stands_without_undocumented_replies(kind, loss_s, code, tmp_path):
     without = ("ROLE", "WAIT", *REPLICATION_FIELDS)
@@ -181,6 +182,7 @@ def test_the_verdict_stands_without_undocumented_replies(kind, loss_s, code, tmp
     assert "ROLE" in outcome.output
 
 
+@pytest.mark.soak
 @pytest.mark.timeout(1200)
 @pytest.mark.parametrize(
     ("kind", "delay_s", "replacement_s"),

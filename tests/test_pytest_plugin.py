@@ -102,6 +102,7 @@ def test_discovery(harness_session_database):
 """
 
 
+@pytest.mark.soak
 @pytest.mark.parametrize("target", ["sentinel", soak("cluster")])
 def test_each_xdist_worker_has_one_session_database(tmp_path: Path, target: str) -> None:
     (tmp_path / "conftest.py").write_text(SESSION_CONFTEST.format(target=target))

@@ -436,6 +436,7 @@ def test_latest_link_points_to_the_newest_run_and_replaces_no_user_file(tmp_path
     assert (tmp_path / "latest").read_text() == "a file of the user's"
 
 
+@pytest.mark.soak
 @pytest.mark.system
 def test_a_finished_simulation_that_ran_scripts_can_be_freed(tmp_path):
     """The cached Lua interpreter outlives a run, and must not refer to that run's servers."""

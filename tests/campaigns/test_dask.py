@@ -160,6 +160,7 @@ def test_hunt_on_dask_matches_a_local_hunt_even_if_a_worker_is_killed(
     assert "reply-before-commit" in report.read_text()
 
 
+@pytest.mark.soak
 def test_hunt_reports_a_dead_scheduler_and_can_be_resumed(
     cluster: DaskCluster, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:

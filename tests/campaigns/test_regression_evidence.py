@@ -168,6 +168,7 @@ def test_set_written_by_hand(): pass
 """
 
 
+@pytest.mark.soak
 @pytest.mark.system
 def test_pytest_skips_generated_tests_whose_timing_has_changed(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)

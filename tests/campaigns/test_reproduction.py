@@ -159,6 +159,7 @@ class Crash(admin_commands.DebugSleep):
 """
 
 
+@pytest.mark.soak
 @pytest.mark.simulated_servers
 def test_a_crash_survives_each_step(monkeypatch, capsys):
     Path("crashing.py").write_text(CRASHING_FAULT)

@@ -300,6 +300,7 @@ def test_models_accept_both_single_operations_and_transactions(
     assert why in "".join(capsys.readouterr())
 
 
+@pytest.mark.soak
 def test_the_page_begins_with_a_table_and_fits_a_phone(folder: Path, browser: Chrome) -> None:
     name = f"{'long-' * 30}.jsonl"
     Path(name).write_text(STALE)

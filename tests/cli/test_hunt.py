@@ -269,6 +269,7 @@ def test_a_hunt_of_external_servers_generates_no_server_options(
     assert SpecGenerator("redis", 1, options).next().options == {}
 
 
+@pytest.mark.soak
 @pytest.mark.system
 def test_other_commands_accept_a_results_folder_with_a_hunt_and_a_matrix(
     folder: Path, capsys: pytest.CaptureFixture[str]

@@ -264,6 +264,7 @@ REMEDIES = {
 }
 
 
+@pytest.mark.soak
 @pytest.mark.simulated_servers
 @pytest.mark.timeout(1800)
 @pytest.mark.parametrize(

@@ -189,6 +189,7 @@ def test_wrong_usage_is_a_one_line_error(
 # --- resuming
 
 
+@pytest.mark.soak
 @pytest.mark.system
 def test_an_interrupted_matrix_resumes_with_its_unfinished_runs(
     folder: Path, capsys: pytest.CaptureFixture[str]

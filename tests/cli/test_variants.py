@@ -208,6 +208,7 @@ def test_a_baseline_entry_can_be_limited_to_a_variant():
     assert all(map(KnownFailure(claim="set").applies_to, specs))
 
 
+@pytest.mark.soak
 @pytest.mark.system
 def test_variants_stay_distinct_when_resumed_and_compared(capsys):
     options = "--target redis-model --env simulated --workload set --time-limit 1"

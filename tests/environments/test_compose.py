@@ -112,6 +112,7 @@ def test_the_sentinels_replace_a_killed_primary_and_demote_it(
     assert "no Sentinel is running in the selected members" in result.err
 
 
+@pytest.mark.soak
 @pytest.mark.parametrize("tls", [soak(False), True], ids=["plain", "tls"])
 def test_a_failover_of_a_compose_project_loses_orders_of_an_application(
     engine: Engine, tmp_path: Path, tls: bool

@@ -56,6 +56,7 @@ def clean(engine: Engine, tmp_path: Path) -> Iterator[None]:
     assert differences(before, snapshot(client=engine.client(), folders=[tmp_path])) == {}
 
 
+@pytest.mark.soak
 @pytest.mark.usefixtures("clean")
 def test_an_image_may_be_a_tar_file_and_containers_lose_their_network(
     engine: Engine, tmp_path: Path

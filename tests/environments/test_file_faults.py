@@ -109,6 +109,7 @@ def test_a_wiped_redis_primary_rejoins(tmp_path: Path, target: str, replicas: in
     assert found == ["undone", "replaced"]
 
 
+@pytest.mark.soak
 @pytest.mark.real
 def test_a_wiped_postgres_primary_rejoins(tmp_path: Path) -> None:
     skip_unless_available(find_programs() is not None, "PostgreSQL is not installed")

@@ -195,6 +195,7 @@ def take_observations(servers, info):
     return requests and [*requests, received]
 
 
+@pytest.mark.soak
 @pytest.mark.timeout(900)
 def test_the_server_and_the_identity_are_those_of_kubectl(tmp_path_factory, monkeypatch):
     skip_unless_available(kubectl := shutil.which("kubectl"), "no kubectl: see tests/README.md")

@@ -198,6 +198,7 @@ def run_beside_a_writer(kubernetes: Namespace, folder: Path, *options: str) -> R
     return result
 
 
+@pytest.mark.soak
 def test_the_primary_service_works_after_a_failover(kubernetes: Namespace, tmp_path: Path) -> None:
     kubernetes.deploy("replication")
     redis_cli(kubernetes, "primary", "SET", "existing", "intact")

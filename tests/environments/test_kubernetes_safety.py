@@ -276,6 +276,7 @@ def test_a_broken_port_forward_reopens_and_is_not_an_outage_of_the_database(sing
     assert "the port-forward to redis-" in checks["availability"]["why"]
 
 
+@pytest.mark.soak
 @pytest.mark.parametrize("returns", [True, soak(False)])
 def test_losing_the_api_server_is_unknown_or_an_error(single, tmp_path, returns):
     config = kubeconfig_of(single)

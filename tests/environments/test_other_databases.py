@@ -59,6 +59,7 @@ def test_up_serves_writes_during_faults(deployment: Deployment, tmp_path: Path) 
     assert [down.results["claims"][name]["valid"] for name in ("crashes", "recovers")] == [True] * 2
 
 
+@pytest.mark.soak
 def test_an_image_runs_whatever_its_entry_point(tmp_path: Path, engine) -> None:
     files = {}
     for program in map(Path, map(shutil.which, ("etcd", "etcdctl"))):

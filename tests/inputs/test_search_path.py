@@ -207,6 +207,7 @@ class Mine(Register):
 '''
 
 
+@pytest.mark.soak
 @pytest.mark.system
 @pytest.mark.parametrize(
     ("does", "why"),

@@ -104,6 +104,7 @@ def test_a_run_without_an_action_is_unknown(tmp_path, arguments, reason):
     assert reason in checked.results.why
 
 
+@pytest.mark.soak
 @pytest.mark.system
 def test_a_failure_replays_and_shrinks_to_its_action(tmp_path, monkeypatch):
     monkeypatch.setattr(Follower, "_replaces_kept_write", lambda *_: False)

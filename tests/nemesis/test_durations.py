@@ -388,6 +388,7 @@ class SaveCase(NamedTuple):
     target: str = "redis"
 
 
+@pytest.mark.soak
 @witnesses(*((name, "ms") for name in SAVES))
 @pytest.mark.real
 @pytest.mark.parametrize(

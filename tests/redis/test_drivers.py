@@ -278,6 +278,7 @@ def test_cache_workload_is_unknown_for_a_driver_without_a_cache(nothing_left):
     assert "enable client-side caching" in results.claims["fresh-cache"].why
 
 
+@pytest.mark.soak
 @pytest.mark.real
 def test_node_redis_cache_stays_fresh_while_the_reference_fails_over(nothing_left, monkeypatch):
     skip_unless_available((ROOT / "node_modules" / "redis").is_dir(), "no node-redis: npm install")

@@ -178,6 +178,7 @@ def test_reloading_and_the_history_show_the_same_view(report: Page) -> None:
     assert report.console_messages() == []
 
 
+@pytest.mark.soak
 @pytest.mark.parametrize("width", [WIDE, 360])
 def test_every_jump_brings_its_target_into_view_and_focus(report: Page, width: int) -> None:
     report.emulate_display(width=width)

@@ -98,6 +98,7 @@ def test_a_page_can_be_printed(page: Page, shown: str) -> None:
     assert len(page.send_devtools_command("Page.printToPDF")["data"]) > 10_000
 
 
+@pytest.mark.soak
 def test_a_page_has_the_same_content_without_scripts(page: Page, shown: str) -> None:
     summary_js = (
         "return [document.querySelector('h1').innerText, document.querySelectorAll('svg').length]"

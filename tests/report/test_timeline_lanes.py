@@ -414,6 +414,7 @@ next(0);
 """
 
 
+@pytest.mark.soak
 def test_zooming_100000_operations_creates_few_elements(page: Page, tmp_path: Path) -> None:
     """An element for each operation would make every frame slow."""
     open_report(page, write_report(make_write_history(100_000, MS // 10), tmp_path, [402, 2]))

@@ -100,6 +100,7 @@ def test_every_benchmark_is_documented_and_tested() -> None:
     assert sorted(documented_scripts()) == sorted(QUICK_ARGUMENTS) == sorted(scripts)
 
 
+@pytest.mark.soak
 @pytest.mark.system
 def test_every_benchmark_starts() -> None:
     """Catches broken imports in the scripts that only `make nightly` runs."""

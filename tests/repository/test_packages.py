@@ -93,6 +93,7 @@ def test_the_wheel_works_in_a_fresh_virtual_environment(programs: Path, tmp_path
         assert done.stdout.startswith(verdict)
 
 
+@pytest.mark.soak
 @pytest.mark.timeout(900)
 def test_without_a_compiler_the_sdist_says_what_to_install(built: Path, tmp_path: Path) -> None:
     (path,) = built.glob("*.tar.gz")

@@ -166,6 +166,7 @@ def action_steps() -> list[dict]:
     return yaml.safe_load((ROOT / "action.yml").read_text())["runs"]["steps"]
 
 
+@pytest.mark.soak
 def test_the_github_action_builds_once_and_fails_on_a_violation(runner: Runner) -> None:
     *prepare, install, run = action_steps()
     home, python = run_step(runner, "pwd; command -v python3").splitlines()

@@ -87,6 +87,7 @@ def test_ticked_runs_are_compared(browser: webdriver.Chrome, address: str) -> No
     assert [row.text for row in pooled[1:3]] == ["run 1 1 of 1", "run 2 0 of 1"]
 
 
+@pytest.mark.soak
 def test_the_list_updates_while_a_run_is_in_progress(
     browser: webdriver.Chrome, address: str, results: Path
 ) -> None:

@@ -163,6 +163,7 @@ def test_the_address_of_etcd_follows_its_leader(harness: Harness, etcd: str) -> 
     check_down(harness)
 
 
+@pytest.mark.soak
 def test_the_address_of_postgres_follows_a_failover(tmp_path: Path) -> None:
     psycopg = pytest.importorskip("psycopg")
     url = "postgresql://{DATABASE_USERNAME}:{DATABASE_PASSWORD}@{DATABASE_HOST}:{DATABASE_PORT}"

@@ -145,6 +145,7 @@ def test_guided_runs_are_the_same_on_any_number_of_workers_and_after_resuming(tm
     assert run_guided_hunt(tmp_path / "blind", 1, 160, reaches=False) != alone
 
 
+@pytest.mark.soak
 @pytest.mark.system
 def test_guided_runs_are_deterministic_when_last_scenarios_are_rejected(tmp_path: Path) -> None:
     assert run_guided_hunt(tmp_path / "many", 64, 70, nodes=1) == run_guided_hunt(

@@ -136,6 +136,7 @@ def test_a_replica_that_joins_a_shard_is_still_unsynchronized_at_the_next_fault(
         assert delay_s > scenario.settings.get("interval_s", 0)
 
 
+@pytest.mark.soak
 @pytest.mark.real
 def test_transactions_reach_every_shard_at_each_load(tmp_path: Path) -> None:
     """With fewer clients, many faults hit only empty shards, and their runs are unknown."""

@@ -39,6 +39,7 @@ def test_only_a_finding_about_the_symptom_counts(
     assert REPORTS["ioredis-144"].is_named_by(Outcome(code, failed, "")) is is_named
 
 
+@pytest.mark.soak
 @pytest.mark.real
 @pytest.mark.parametrize("name", ["ioredis-144", soak("redis-py-1210"), soak("ioredis-1314")])
 def test_the_bug_is_named_and_its_fix_passes(name: str, nothing_left: Path) -> None:

@@ -51,6 +51,7 @@ NIGHTLY_CASES = [
 ]
 
 
+@pytest.mark.soak
 @pytest.mark.parametrize(
     ("kind", "failover", "missing"),
     [("reader", "lossy", "nothing"), *(soak(*case) for case in NIGHTLY_CASES)],

@@ -105,6 +105,7 @@ def test_sentinel_loses_orders_and_the_verdict_names_them(
     assert any(f"{hset} order:{{" in each["sentence"] for each in findings), verdict.why
 
 
+@pytest.mark.soak
 def test_memorydb_keeps_every_order(tmp_path: Path, monkeypatch) -> None:
     """The shop itself may fail by selling an item twice.
 

@@ -252,6 +252,7 @@ def test_the_page_opens_in_a_browser_and_needs_no_network(browser: Chrome, tmp_p
 # --- the `harness bench` command
 
 
+@pytest.mark.soak
 @pytest.mark.real
 def test_a_small_benchmark_writes_its_results_and_page(
     tmp_path: Path, nothing_left: Path, monkeypatch: pytest.MonkeyPatch

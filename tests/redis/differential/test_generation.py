@@ -202,6 +202,7 @@ def executed(port, scope, rounds, user="default"):
     return grammar, results
 
 
+@pytest.mark.soak
 @pytest.mark.real
 @pytest.mark.parametrize("version", ["valkey-9.1", soak("redis-7.0")])
 def test_every_frequent_command_and_option_succeeds(version, tmp_path):

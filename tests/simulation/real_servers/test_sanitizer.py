@@ -47,6 +47,7 @@ def assert_no_report(case, binary: Path, folder: Path) -> None:
             assert "runtime error" not in log.read_text(errors="replace")
 
 
+@pytest.mark.soak
 @pytest.mark.parametrize("case", hard_cases.ON_EVERY_BINARY)
 @pytest.mark.parametrize("binary", soak_except(BINARIES, REDIS_8), indirect=True)
 def test_a_hard_case_has_no_undefined_behaviour(case, binary: Path, tmp_path: Path) -> None:

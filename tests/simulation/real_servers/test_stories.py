@@ -254,6 +254,7 @@ def test_a_log_replica_restarts_after_another_has_lagged(nemesis, arguments, tmp
     assert label_of(healing) == "the partition of az3 was healed"
 
 
+@pytest.mark.soak
 def test_a_minimized_outage_keeps_its_nodes_and_names_its_kill(tmp_path):
     options = {"target": "sentinel", "workload": "set", "seed": 1, "time_limit_s": 2.0}
     adds = [operation(at_s, 0, "add", [0, n]) for n, at_s in enumerate([0.6, 1.4])]

@@ -48,6 +48,7 @@ def time_out_before_commit(time_out, blocking, *args):
         time_out(blocking, *args)
 
 
+@pytest.mark.soak
 @pytest.mark.parametrize(
     ("owner", "method", "broken", "expiry_percent"),
     [

@@ -77,6 +77,7 @@ def test_a_hunt_of_a_command_opens_with_the_supported_command_fuzzers(nodes, uns
     assert not {choice for spec in specs for choice in generator.choices_in(spec)} & {*unsupported}
 
 
+@pytest.mark.soak
 @pytest.mark.real
 @pytest.mark.parametrize(
     "fixed",

@@ -198,6 +198,7 @@ for number in range(50):
 """
 
 
+@pytest.mark.soak
 @pytest.mark.real
 @pytest.mark.parametrize(
     ("prefix", "valid", "error"), [("rq:", UNKNOWN, "CROSSSLOT"), ("{rq}:", True, "WRONGTYPE")]

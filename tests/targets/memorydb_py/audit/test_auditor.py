@@ -206,6 +206,7 @@ def test_audit_can_list_all_keys_of_primary_and_replicas(tmp_path: Path) -> None
     env.run(scenario())
 
 
+@pytest.mark.soak
 @pytest.mark.system
 @pytest.mark.parametrize(
     "place", [SimulatedEnvironment, pytest.param(LocalEnvironment, marks=pytest.mark.real)]
