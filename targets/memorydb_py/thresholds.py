@@ -41,7 +41,10 @@ class Thresholds(ServerThresholds):
         4, "uncommitted batches at which later entries accumulate", small=(1, 2)
     )
     commit_delay_clients: int = threshold(
-        32, "waiting clients at which a batch is delayed to collect more writes", small=(2,)
+        32,
+        "waiting clients at which a batch is delayed to collect more writes; on the native fast "
+        "path, at most 4",
+        small=(2,),
     )
     window_bytes: int = threshold(
         128 << 10,
