@@ -19,6 +19,8 @@ from harness.environments.process_tree import ProcessTree
 from harness.environments.processes import local_trees
 from harness.environments.protocol import Environment
 
+SYSTEM_LOGS = "/var/log/*"  # a packaged server appends to the same log in every run
+
 
 async def find_earlier_file(env: Environment, run_folder: Path) -> str | None:
     """Return a non-empty file that is older than the run, and in which a server may keep data.
@@ -43,7 +45,7 @@ async def find_earlier_file(env: Environment, run_folder: Path) -> str | None:
             "-exec stat --printf '%.9W %n\\0' {} + 2>/dev/null || true\n"
         )
         began, *files = listed.split("\0")
-        ignored = IgnoredFiles(data, env.ignored_files(process))
+        ignored = IgnoredFiles(data, [SYSTEM_LOGS, *env.ignored_files(process)])
         for created, _, name in (row.partition(" ") for row in filter(None, files)):
             if float(created) < float(began) and name not in ignored:
                 return name
