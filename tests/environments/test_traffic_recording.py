@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import os
 from pathlib import Path
 
@@ -66,11 +67,19 @@ def test_no_write_bypasses_a_finished_recording(tmp_path: Path) -> None:
     assert traffic[-1].kind == frames.CLOSED
 
 
+def sockets_of(pid: int) -> set[str]:
+    found = set()
+    for link in Path(f"/proc/{pid}/fd").iterdir():
+        with contextlib.suppress(FileNotFoundError):  # the descriptor was closed meanwhile
+            found.add(os.readlink(link))
+    return {each for each in found if each.startswith("socket:")}
+
+
 def test_reply_after_client_close_is_recorded_as_undelivered(tmp_path: Path) -> None:
     async def application(env: ServesApplications) -> None:
         assert isinstance(env, LocalEnvironment)
-        descriptors = Path(f"/proc/{env.proxy.pid}/fd")
-        unconnected = len(os.listdir(descriptors))
+        # A count would not do, because a connection from the start-up may close meanwhile.
+        unconnected = sockets_of(env.proxy.pid)
         _, writer = await asyncio.open_connection(*env.public_address("n1"))
         await env.pause("n1")
         writer.write(encode_command("SET", "a", "1"))
@@ -79,7 +88,7 @@ def test_reply_after_client_close_is_recorded_as_undelivered(tmp_path: Path) -> 
         while not (await env.proxy.heard()).commands:
             await asyncio.sleep(0.01)
         await env.resume("n1")
-        await wait_until_async(lambda: len(os.listdir(descriptors)) <= unconnected)
+        await wait_until_async(lambda: sockets_of(env.proxy.pid) <= unconnected)
 
     traffic = record_application(tmp_path, Spec(target="redis", nodes=1), application)
     kinds = [frame.kind for frame in traffic if frame.kind != frames.PORT]

@@ -312,7 +312,11 @@ def test_failover_of_an_external_cluster_is_followed(nothing_left: Path) -> None
         assert [send_command(port, "DBSIZE") for port in ports] == [0] * 6
     assert results.valid is True, results.why
     assert len(primary_sequence(recorded)) == 2
-    assert {p.done.redirected for p in recorded.pairs if p.done is not None} == {None, "MOVED"}
+    # The old primary replies with MOVED or, until gossip names the slots' owner, with CLUSTERDOWN.
+    # Either reply must lead the clients to the new primary.
+    adds = [p for p in recorded.pairs if p.type == "ok" and p.invoke.f == "add"]
+    nodes = [p.done.node for p in adds if p.invoke.value[0] == 0]
+    assert nodes[0] != nodes[-1]
 
 
 def wait_until(condition: Callable[[], object], failure: str) -> None:
