@@ -56,7 +56,7 @@ def _inherited_state() -> object:
 def _socket_pair() -> tuple[_socket.socket, _socket.socket]:
     pair = _socket.socketpair(_socket.AF_UNIX, _socket.SOCK_SEQPACKET)
     for each in pair:
-        each.setblocking(True)  # in spite of `socket.setdefaulttimeout`
+        each.setblocking(True)  # despite `socket.setdefaulttimeout`
     return pair
 
 

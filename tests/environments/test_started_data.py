@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 import sys
 from pathlib import Path
 
@@ -13,6 +14,7 @@ from harness.cli.commands import run_command
 from harness.errors import DataAtRisk, UsageError
 from harness.inputs.description_file import read_description
 from harness.results import Run
+from harness.running.execution import earlier_files
 from harness.running.execution.starting import prepare, start
 from harness.testing.database import Database
 from tests.support.external_servers import Servers, send_command
@@ -121,19 +123,25 @@ def test_a_hunt_is_refused_before_its_first_run(tmp_path, redis_server, monkeypa
         ("{here}/old/log", "", True),
         ("{here}/old/log", 'ignore-files = ["log"]', False),
         ("{dir}/log", 'data-dirs = ["{here}/old"]', True),
+        ("{here}/var/log/db/db.log", "", False),
+        ("{here}/var/log/db/db.log", 'data-dirs = ["{here}/var/log/db"]', True),
+        ("{here}/var/log/db/topic/0.log", "", True),
     ],
 )
 def test_earlier_files_are_the_data_of_a_database_that_counts_no_keys(
     tmp_path, monkeypatch, file, table, is_refused
 ) -> None:
     monkeypatch.chdir(tmp_path)
-    Path("old").mkdir()
-    Path("old/log").write_text("a record")
+    below_tmp_path = re.escape(str(tmp_path)) + earlier_files.SYSTEM_LOG.pattern
+    monkeypatch.setattr(earlier_files, "SYSTEM_LOG", re.compile(below_tmp_path))
+    for old in map(Path, ("old/log", "var/log/db/db.log", "var/log/db/topic/0.log")):
+        old.parent.mkdir(parents=True)
+        old.write_text("a record")
     Path("server.py").write_text(OPAQUE_SERVER)
     argv = json.dumps([sys.executable, "{here}/server.py", "{host}", "{port}", file])
     Path("test.toml").write_text(f'driver = "true"\n[database]\nstart = {argv}\n{table}\n')
     fields = {"database": read_description("test.toml"), "driver": "true", "nemesis": "kill"}
     if is_refused:
-        with pytest.raises(DataAtRisk, match=r"the data in \S*old/log"):
+        with pytest.raises(DataAtRisk, match=r"the data in \S*(old/log|\.log),"):
             begin(tmp_path, **fields)
     begin(tmp_path, disposable=is_refused, **fields)

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import contextlib
 import os
+import re
 import shlex
 import stat
 from collections.abc import Iterator
@@ -19,7 +20,8 @@ from harness.environments.process_tree import ProcessTree
 from harness.environments.processes import local_trees
 from harness.environments.protocol import Environment
 
-SYSTEM_LOGS = "/var/log/*"  # a packaged server appends to the same log in every run
+# A packaged server appends to the same log in every run. Deeper files may be data, as Kafka's are.
+SYSTEM_LOG = re.compile(r"/var/log/([^/]+/)?[^/]+\.log")
 
 
 async def find_earlier_file(env: Environment, run_folder: Path) -> str | None:
@@ -33,7 +35,8 @@ async def find_earlier_file(env: Environment, run_folder: Path) -> str | None:
     trees, own = local_trees(env), Path(os.path.realpath(run_folder))  # noqa: ASYNC240
     for process, spec in env.first_specs.items():
         written = _open_for_writing(trees[process]) if process in trees else ()
-        paths = [*spec.data_dirs, *(path for path in written if own not in Path(path).parents)]
+        outside = (path for path in written if own not in Path(path).parents)
+        paths = [*spec.data_dirs, *(path for path in outside if not SYSTEM_LOG.fullmatch(path))]
         if not paths:
             continue
         data = env.data_dir(process)
@@ -45,7 +48,7 @@ async def find_earlier_file(env: Environment, run_folder: Path) -> str | None:
             "-exec stat --printf '%.9W %n\\0' {} + 2>/dev/null || true\n"
         )
         began, *files = listed.split("\0")
-        ignored = IgnoredFiles(data, [SYSTEM_LOGS, *env.ignored_files(process)])
+        ignored = IgnoredFiles(data, env.ignored_files(process))
         for created, _, name in (row.partition(" ") for row in filter(None, files)):
             if float(created) < float(began) and name not in ignored:
                 return name
