@@ -70,7 +70,8 @@ class Plan(msgspec.Struct, frozen=True, kw_only=True):
         operations: The client operations until the time limit; None if the workload generates them.
         written_victims: For a plan that a user wrote, the victim that each fault names, or "" if it
             names none. None for a plan that the harness generated.
-        is_final: The plan repeats a run, and gets no extra faults to provoke a failover.
+        is_final: The plan repeats a run, and gets no extra faults that --overtime does not allow.
+        overtime_faults: The extra faults of the run that the plan repeats.
     """
 
     faults: tuple[PlannedFault, ...] = ()
@@ -78,6 +79,7 @@ class Plan(msgspec.Struct, frozen=True, kw_only=True):
     operations: tuple[PlannedOperation, ...] | None = None
     written_victims: tuple[str, ...] | None = None
     is_final: bool = False
+    overtime_faults: tuple[PlannedFault, ...] = ()
 
     @property
     def kinds(self) -> list[str]:
@@ -438,6 +440,7 @@ class RunRecord(msgspec.Struct, frozen=True, kw_only=True):
             no_room=tuple(self.no_room),
             operations=operations,
             is_final=not self.overtime_faults,
+            overtime_faults=tuple(self.overtime_faults),
         )
 
     @property

@@ -60,6 +60,7 @@ class Traits:
             exceed the target's fault tolerance. The fuzzer does not combine two of these.
         needs_quorum: Healing needs a quorum, so the overlapping faults are healed first.
         needs_replica: The fault is skipped in a shard without replicas.
+        needs_primary: The primary takes part, so the fault cannot follow one that stops it.
         needs_trigger: The fault rarely has an effect unless another fault `provokes_recovery`.
         administrative: The fault sends administrative commands. A hunt chooses it only for servers
             that the harness starts.
@@ -91,6 +92,7 @@ class Traits:
     destroys_files: bool = False
     requested: bool = False
     in_background: bool = False
+    needs_primary: bool = False
 
     @property
     def provokes_recovery(self) -> bool:

@@ -49,6 +49,19 @@ def shard_of_primary(arguments: Arguments, first: str) -> str | None:
     return (successor[2] or first) if successor else None
 
 
+def shard_of_any_role(arguments: Arguments, first: str) -> str | None:
+    """Return the shard of the first role that a fault names; for a partition, the most isolated.
+
+    Args:
+        first: The shard that a bare role means.
+    """
+    grudge = arguments.get("grudge") or {}
+    isolated = sorted(grudge, key=lambda name: -len(grudge[name]))
+    senders = (name for each in grudge.values() for name in each)
+    roles = map(_match, (*map(arguments.get, ROLE_ARGUMENTS), *isolated, *senders))
+    return next((found[2] or first for found in roles if found), None)
+
+
 def can_rename(arguments: Arguments, shards: Mapping[str, str], sizes: Mapping[str, int]) -> bool:
     """Return whether a grudge keeps its shape, which needs shards with equally many nodes."""
     grudge = arguments.get("grudge") or {}

@@ -13,7 +13,7 @@ from typing import Any
 import msgspec
 
 from harness.account.blocked_failovers import LOSS_WARNING
-from harness.checkers.coverage import AlwaysFailed
+from harness.checkers.coverage import AlwaysFailed, FaultCount
 from harness.checkers.health.crashes import REFUSED_AFTER_ZEROS
 from harness.checkers.health.longest_outage import blocked_failover_of
 from harness.history.limit_durations import LimitDurations
@@ -30,6 +30,7 @@ from harness.wording.remedies import Purpose
 
 MIN_LONGER_RUN_S = 30.0
 REQUIRED_MARGIN = 1.2  # a suggested run aims this far above --require-ok
+FUTILE_ATTEMPTS = 4  # if this many faults of a kind had no effect, further ones will have none
 QUOTA = "Each request counts against the provider's quota."
 OUTAGE_LOGS = "To read the server logs from the outage, select it on the report's timeline."
 
@@ -193,6 +194,10 @@ def _requirement_advice(record: RunRecord, results: Results) -> Iterator[Advice]
         changes = (limit.changes if limit else {}) or _changes_for_occasion(record, check)
         if limit is not None and (limit.option == "--must-keep" or not changes):
             yield Advice(text=f"To test {subject}, {limit.remedy}.")
+        elif "max_recovery_s" in changes:  # it replaces the limit, and so its check
+            gate = tuple(dict.fromkeys("recovers" if n == name else n for n in results.gate))
+            text = "Limit only the time after the healing, with --max-recovery."
+            yield from _suggest(record, text, gate=gate, **changes)
         else:
             yield from _suggest(record, f"Test {subject}.", gate=results.gate, **changes)
 
@@ -279,6 +284,11 @@ def _coverage_advice(
     elif coverage is not None and "always_failed" in coverage.evidence:
         failed = msgspec.convert(coverage.evidence["always_failed"], AlwaysFailed)
         yield from _always_failed_advice(record, failed)
+    elif coverage is not None and (kind := _futile_fault(record, coverage)) is not None:
+        yield Advice(
+            text=f"No {kind} fault had an effect, however often it was tried, so more time will "
+            "not help. Change its parameters, or choose another fault."
+        )
     else:
         yield from _longer_run_advice(record, results)
 
@@ -288,6 +298,15 @@ def _forbidden_fault(record: RunRecord, results: Results) -> str | None:
     injected = results.tested.faults if results.tested else {}
     for kind in record.deployment.refused_faults if record.deployment else ():
         if kind not in injected or not injected[kind].effective:
+            return kind
+    return None
+
+
+def _futile_fault(record: RunRecord, coverage: Verdict) -> str | None:
+    """Return the first named kind of fault that was tried often, and never had an effect."""
+    counts = msgspec.convert(coverage.evidence.get("faults", {}), dict[str, FaultCount])
+    for kind, count in counts.items() if record.spec.faults not in ("plan", ALL) else ():
+        if not count.effective and count.injected + count.skipped + count.failed >= FUTILE_ATTEMPTS:
             return kind
     return None
 

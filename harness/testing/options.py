@@ -60,6 +60,7 @@ def spec_from_options(options: Mapping[str, Any]) -> tuple[Spec, str | None]:
         fields[FIELD_BY_OPTION_NAME[name]] = _convert_option(
             FIELD_BY_OPTION_NAME[name], value, name
         )
+    fields.setdefault("is_time_limit_given", "time_limit_s" in fields)
     password = _extract_password(fields)
     place = {name: fields.pop(name) for name in ENVIRONMENT_OPTIONS if name in fields}
     if place:

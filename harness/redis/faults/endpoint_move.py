@@ -53,7 +53,7 @@ class EndpointMove(Definition):
     """
 
     name = "endpoint-move"
-    traits = replace(PromoteReplica.traits, in_all=False)
+    traits = replace(PromoteReplica.traits, in_all=False, needs_primary=True)
     tags = frozenset({"hands-over", "reconnects-at-once"})
     requires = (
         environment_can(CanMoveEndpoint, "give applications an endpoint"),

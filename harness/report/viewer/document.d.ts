@@ -226,6 +226,8 @@ declare namespace data {
    *         target's failover time.
    *     disposable: The run may destroy the existing data of servers. This consent holds for one
    *         invocation, so neither the stored spec nor `command` includes it.
+   *     is_time_limit_given: The user passed the default `time_limit_s` for running servers. Any
+   *         other value is known to be the user's; see `has_chosen_length`.
    */
   interface Spec {
     target: string;
@@ -300,6 +302,7 @@ declare namespace data {
     variant: string | null;
     hold_s: number | null;
     disposable: boolean;
+    is_time_limit_given: boolean;
   }
 
   /**

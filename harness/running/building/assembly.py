@@ -214,8 +214,10 @@ def build(
     if plan is not None and plan.operations is not None:
         check_operations(plan.operations, spec, where)
         full_plan = msgspec.structs.replace(full_plan, operations=plan.operations)
-    if plan is not None and plan.is_final:
-        full_plan = msgspec.structs.replace(full_plan, is_final=True)
+    if plan is not None:
+        full_plan = msgspec.structs.replace(
+            full_plan, is_final=plan.is_final, overtime_faults=plan.overtime_faults
+        )
     faults = [resolved.faults[kind] for kind in full_plan.kinds]
     rules.check_faults(spec, faults)
     _intercept_system_calls(env, target, faults, full_plan)
@@ -297,6 +299,7 @@ def _intercept_system_calls(
         return
     if any("wall-clock" in each.disturbs for each in needed):
         env.require_clocks()
+    env.calls_libc = target.calls_libc
     env.prefers_supervisor = (
         not target.calls_libc
         and any("disks" in each.disturbs for each in needed)

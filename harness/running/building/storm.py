@@ -26,6 +26,7 @@ from harness.history.record import Plan, PlannedFault
 from harness.nemesis.protocol import Arguments, DrawContext, Fault, Layer, SlowToInject
 from harness.nemesis.system import System
 from harness.running.building.fault_arguments import plan_arguments
+from harness.running.building.turns import leave_victims
 from harness.spec import Spec
 
 # The possible waits before the next fault starts or ends, in thousandths of the fault interval.
@@ -64,7 +65,11 @@ def generate_storm_plan(
         if fault.name in active_by_name:
             end(fault, now)
             continue
-        while conflicting := [each for each in active() if _faults_conflict(each, fault)]:
+        while conflicting := [
+            each
+            for each in active()
+            if _faults_conflict(each, fault) or not leave_victims([each, fault], spec, system)
+        ]:
             end(conflicting[0], now)
         strength = rng.choice(STRENGTH_PERCENTS) if runs_models(system.env) else 100
         draw_context = DrawContext(rng=rng, strength_percent=strength, together=(fault,))

@@ -1,7 +1,7 @@
 """Aims the faults of a generated plan at a shard to which the clients are writing.
 
 A plan chooses its shards before the run, but a workload such as `set` uses one key at a time. When
-a fault on an idle shard's primary is due, that shard therefore trades places with a busy one.
+a fault on a role in an idle shard is due, that shard therefore trades places with a busy one.
 Overlapping faults share the exchange, so those that were planned for one shard still meet, and
 those for different shards stay apart. The stored plan names the shards that were hit, and a run
 that is given a plan takes it literally.
@@ -157,7 +157,7 @@ class Aim:
         if topology is None or number >= len(self._planned):  # no write yet, or in overtime
             return planned
         if number not in self._exchanges:
-            group = self._open_faults(_overlapping(self._planned, number))
+            group = self._open_faults(self._planned, _overlapping(self._planned, number))
             exchange = self._exchange([self._planned[each] for each in group], topology, now)
             self._exchanges = {number: {}} | dict.fromkeys(group, exchange) | self._exchanges
         aimed = shard_roles.renamed(planned, self._exchanges[number], topology.shards[0].name)
@@ -167,16 +167,31 @@ class Aim:
         run.parts = dataclasses.replace(run.parts, plan=plan)
         return aimed
 
+    def repeated(self, cycle: Sequence[PlannedFault], now: int) -> list[PlannedFault]:
+        """Return the overlapping faults of a cycle in overtime, aimed like the planned ones."""
+        topology = self._run.primaries.topology
+        if not self._is_active or topology is None:
+            return list(cycle)
+        group = self._open_faults(cycle, range(len(cycle)))
+        exchange = self._exchange([cycle[each] for each in group], topology, now)
+        first = topology.shards[0].name
+        return [
+            replace(each, arguments=shard_roles.renamed(each.arguments, exchange, first))
+            if number in group
+            else each
+            for number, each in enumerate(cycle)
+        ]
+
     def record(self) -> None:
         """Store the plan with the shards that were hit."""
         run = self._run
         if (faults := run.parts.plan.faults) != self._planned:
             run.folder.write_record(replace(run.folder.read_record(), plan=list(faults)))
 
-    def _open_faults(self, group: Sequence[int]) -> list[int]:
+    def _open_faults(self, faults: Sequence[PlannedFault], group: Sequence[int]) -> list[int]:
         """Return the faults of an overlapping group whose shard the user has left open."""
         run = self._run
-        given = {n: run.spec.fault_parameters.get(self._planned[n].fault, {}) for n in group}
+        given = {n: run.spec.fault_parameters.get(faults[n].fault, {}) for n in group}
         named = [n for n in group if shard_roles.names_place(given[n], run.env.processes)]
         # A bare role stays with the shard that an overlapping fault names.
         return [
@@ -186,9 +201,13 @@ class Aim:
     def _exchange(
         self, faults: Sequence[PlannedFault], topology: Topology, now: int
     ) -> Mapping[str, str]:
-        """Return the shards that trade places, so that the first fault on a primary hits."""
+        """Return the shards that trade places, so that a fault hits a busy shard.
+
+        The first fault on a primary decides, or else the first fault on any other role.
+        """
         first = topology.shards[0].name
-        hit = (shard_roles.shard_of_primary(each.arguments, first) for each in faults)
+        finders = shard_roles.shard_of_primary, shard_roles.shard_of_any_role
+        hit = (shard_of(each.arguments, first) for shard_of in finders for each in faults)
         if (planned := next(filter(None, hit), None)) is None:
             return {}
         busy = self._traffic.busy_shards(topology, now)

@@ -102,7 +102,8 @@ async def drive(run: RunContext) -> None:
             await _drive_with_overtime(run, faults, aim)
         elif processes is None:
             planned = PlannedDuration(run.now() + limit)
-            await _drive_until_recovered(run, _client_generator(run, aim), faults, planned, aim)
+            overtime = Overtime(run, faults, aim)
+            await _drive_until_recovered(run, _client_generator(run, aim), overtime, planned, aim)
         else:
             extended = FailoverOvertime(run, faults)
             async with run_client_processes(run):
@@ -114,16 +115,15 @@ async def drive(run: RunContext) -> None:
 
 
 async def _drive_until_recovered(
-    run: RunContext, clients: Generator, faults: Generator, planned: PlannedDuration, aim: Aim
+    run: RunContext, clients: Generator, faults: Overtime, planned: PlannedDuration, aim: Aim
 ) -> None:
     healing = ConcurrentHealing(run, planned)
     outages = OpenOutages(run.workload, lambda: run.primaries.topology)
     clients = UntilRecovered(clients, outages, planned, healing.state, healing.start)
-    extended = FailoverOvertime(run, faults, faults.added if isinstance(faults, Overtime) else None)
+    extended = FailoverOvertime(run, faults)
 
     def after_faults(_: Generator) -> None:
-        left = extended.planned
-        healing.end_plan(left.planned if isinstance(left, Overtime) else left)
+        healing.end_plan(extended.planned)
 
     try:
         async with healing.running():
@@ -136,7 +136,7 @@ async def _drive_until_recovered(
 
 async def _drive_with_overtime(run: RunContext, faults: Generator, aim: Aim) -> None:
     """Run until the run has tested enough, and record the extension for `harness shrink`."""
-    overtime = Overtime(run, faults)
+    overtime = Overtime(run, faults, aim)
     clients = OvertimeClients(_client_generator(run, aim), overtime)
     planned = PlannedDuration(seconds(run.spec.time_limit_s), overtime.needs_clients_at)
     await _drive_until_recovered(run, clients, overtime, planned, aim)

@@ -31,6 +31,7 @@ from harness.running.building.fault_arguments import plan_arguments
 from harness.running.building.named_occasions import named_occasions
 from harness.running.context import RunContext
 from harness.running.execution.failover_watch import POLL_S, FailoverWatch
+from harness.running.execution.overtime import Overtime
 
 MAX_ATTEMPTS: Final = 2  # the second follows if no failover was possible during the first
 MAX_SAMPLES: Final = 50  # random arguments of one kind, among which a primary's are sought
@@ -100,27 +101,26 @@ class FailoverOvertime:
     as long as the nemesis does; see `UntilRecovered`.
 
     Args:
-        planned: The generator of the planned faults.
-        added: The faults that `planned` has added to the run's plan. It may still grow.
-
-    Attributes:
-        planned: The remainder of that generator.
+        planned: The generator of the planned faults. It is wrapped in an `Overtime` unless it is
+            one, so that faults without an effect are repeated first.
     """
 
-    def __init__(
-        self, run: RunContext, planned: Generator, added: list[PlannedFault] | None = None
-    ) -> None:
-        self.planned = planned
+    def __init__(self, run: RunContext, planned: Generator) -> None:
+        self._overtime = planned if isinstance(planned, Overtime) else Overtime(run, planned)
         self._run, self._goal = run, FailoverGoal(run)
-        self._added = [] if added is None else added
-        self._own_count = 0  # the number of attempts, which are the last faults of `_added`
+        self._added = self._overtime.added  # the attempts follow the repeated faults
         self._time = 0  # of the latest context; a recorded program's plan has its own origin
         self._stages = self._later_stages()
         self._stage: Generator | None = None  # None while the plan is being executed
 
+    @property
+    def planned(self) -> Generator:
+        """The remainder of the generator of the planned faults."""
+        return self._overtime.planned
+
     def next(self, ctx: Context, /) -> Step:
         self._time = ctx.time
-        while (step := (self._stage or self.planned).next(ctx)) is None:
+        while (step := (self._stage or self._overtime).next(ctx)) is None:
             self._stage = next(self._stages, None)
             if self._stage is None:
                 return None
@@ -130,14 +130,14 @@ class FailoverOvertime:
         return step[0], self
 
     def update(self, ctx: Context, op: Op, /) -> Generator:
-        self._advance((self._stage or self.planned).update(ctx, op))
+        self._advance((self._stage or self._overtime).update(ctx, op))
         if op.type != "invoke":
             self._goal.update(op)
         return self
 
     def record(self) -> None:
         """Store the extra faults, if there were any, for `harness shrink` and `harness replay`."""
-        if self._own_count:
+        if self._added:
             record = self._run.folder.read_record()
             end_s = max(record.extended_to_s or 0, round(self._added[-1].until_s + 1e-6, 6))
             self._run.folder.write_record(
@@ -145,9 +145,7 @@ class FailoverOvertime:
             )
 
     def _advance(self, remainder: Generator) -> None:
-        if self._stage is None:
-            self.planned = remainder
-        else:
+        if self._stage is not None:  # `Overtime` is mutable, and is its own remainder
             self._stage = remainder
 
     def _later_stages(self) -> Iterator[Generator]:
@@ -174,7 +172,6 @@ class FailoverOvertime:
                 return
             run.tell(f"no failover has occurred yet; adding a longer {fault.fault} fault")
             self._added.append(fault)
-            self._own_count += 1
             faults = [*run.parts.plan.faults, *self._added]
             attempt = _Attempt(run, self._goal, watch, timing, faults)
             yield attempt

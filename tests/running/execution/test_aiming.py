@@ -1,4 +1,4 @@
-"""A generated fault on a primary hits a shard in use; a named or a stored shard stays."""
+"""A generated fault on a role hits a shard in use; a named or a stored shard stays."""
 
 import random
 import re
@@ -60,6 +60,14 @@ def test_an_open_shard_is_aimed_stored_and_replayed(parts, tmp_path):
     (restore,) = results.tested.restores
     log = (run.path / "logs" / restore.node / f"{restore.node}.log").read_text()
     assert re.search(rf"applied the log up to \d+\.{restore.snapshot + restore.replayed}\n", log)
+
+
+@pytest.mark.system
+def test_a_replica_is_aimed_too(parts, tmp_path):
+    run = harness.Run(tmp_path / "run")
+    pipeline.run(replace(SPEC, nemesis="slow:victim=replica", nodes=6), run)
+    victim = run.read_record().plan[0].arguments["victim"]
+    assert victim == f"replica 1 of {shard_of_key(parts, 0)}"
 
 
 @pytest.mark.system

@@ -1,13 +1,23 @@
-"""With --overtime, a run that has tested too little continues until it is conclusive."""
+"""A run that has tested too little continues in overtime, until it is conclusive."""
 
 from __future__ import annotations
 
+from types import SimpleNamespace
+
 import pytest
 
+from harness import pipeline
 from harness.campaigns.replay import replay
 from harness.errors import UsageError
+from harness.history.record import Plan
 from harness.history.schema.reasons import Reason
+from harness.nemesis.process import Pause
+from harness.nemesis.protocol import Skipped
+from harness.report.advice import next_step
+from harness.results import plan_run
+from harness.running.execution.overtime import DEFAULT_ATTEMPTS, allowed_overtime_s
 from harness.spec import Spec
+from harness.testing.options import spec_from_options
 from harness.verdicts import UNKNOWN
 from tests.support.exploration import seeds
 from tests.support.scripted_runs import fault, simulate
@@ -77,3 +87,65 @@ def test_a_planned_fault_is_repeated_on_its_victim_as_often_as_required(tmp_path
     checked = simulate(tmp_path, pause, overtime_s=20, **options)
     assert checked.results.valid is True, checked.results.why
     assert [each.arguments for each in checked.record.overtime_faults] == [pause.arguments] * 3
+
+
+class PauseThatBeginsLate(Pause):
+    """A pause that is skipped during the first second, which is the time limit of these runs."""
+
+    skipped_until_s = 1.0
+
+    async def inject(self, system, arguments):
+        self._first_at = getattr(self, "_first_at", system.env.now())
+        if system.ms_since(self._first_at) < self.skipped_until_s * 1000:
+            raise Skipped("too early")
+        return await super().inject(system, arguments)
+
+
+class PauseThatNeverBegins(PauseThatBeginsLate):
+    skipped_until_s = 1000.0
+
+
+def run_named(tmp_path, kind, **options):
+    spec = Spec(environment="simulated", nemesis=f"{__name__}:{kind.__name__}", **SHORT | options)
+    run = plan_run(tmp_path, "overtime")
+    pipeline.execute(spec, run)
+    return pipeline.judge(run)
+
+
+@pytest.mark.system
+def test_named_fault_without_effect_is_repeated_by_default_and_replays(tmp_path):
+    extended = run_named(tmp_path, PauseThatBeginsLate)
+    assert extended.results.valid is True, extended.results.why
+    (added,) = extended.record.overtime_faults
+    assert added.arguments["victim"] == "primary"
+    assert added.until_s < extended.record.extended_to_s < 3
+    assert replay(extended.run).identical
+
+
+@pytest.mark.system
+def test_default_overtime_is_bounded_and_no_longer_run_is_suggested(tmp_path):
+    checked = run_named(tmp_path, PauseThatNeverBegins)
+    assert checked.results.valid == UNKNOWN
+    assert len(checked.record.overtime_faults) == DEFAULT_ATTEMPTS
+    step = next_step(checked.record, checked.results)
+    assert "more time will not help" in step.text
+    assert not step.command
+
+
+@pytest.mark.parametrize(
+    ("options", "is_extended"),
+    [
+        ({}, True),
+        ({"time_limit": 30}, False),
+        ({"time_limit": 10}, False),
+        ({"time_limit": 10, "overtime": 5}, True),
+        ({"application": "true", "for": 30}, False),
+    ],
+    ids=str,
+)
+def test_running_servers_get_no_default_overtime_after_a_given_time_limit(options, is_extended):
+    spec, _ = spec_from_options({"target": "redis", "nodes": "127.0.0.1:1", **options})
+    parts = SimpleNamespace(plan=Plan(), has_generated_plan=True)
+    run = SimpleNamespace(spec=spec, parts=parts, env=object())
+    assert bool(allowed_overtime_s(run)) is is_extended
+    assert ("--time-limit" in spec.command()) is ("time_limit" in options)
