@@ -25,7 +25,7 @@ from typing import Annotated, Final, NamedTuple
 import msgspec
 
 from harness.campaigns.engine import Executor, Job, execute
-from harness.campaigns.journal import StateFile
+from harness.campaigns.journal import StateFile, writing_to
 from harness.campaigns.workers import collect_files, isolated, run_process, unpack
 from harness.errors import UsageError
 from harness.inputs.addresses import parse_server_addresses
@@ -43,6 +43,7 @@ from harness.verdicts import CRASH, WITHOUT_VERDICT
 from harness.wording.sentences import format_count
 
 FORMAT: Final = 1
+MAX_RUNS: Final = 100_000  # every run is held in memory, and listed in matrix.json
 IN_MATRIX_VARIABLE: Final = "_HARNESS_IN_MATRIX"  # tells `harness run` that it is one of many runs
 DISPOSABLE: Final = "--disposable"
 # The options that can hold a login password, with the environment variables that replace them.
@@ -122,6 +123,16 @@ class Matrix(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tr
             if options[i] == "--fault-command" and options[i + 1] in of_others:
                 del options[i : i + 3]
         return tuple(options)
+
+
+def refuse_too_many_runs(matrices: Sequence[Matrix]) -> None:
+    """Raise `UsageError` if the matrices together exceed `MAX_RUNS`, without listing their runs."""
+    count = sum(len(m.targets) * len(m.workloads) * len(m.nemeses) * m.seeds for m in matrices)
+    if count > MAX_RUNS:
+        raise UsageError(
+            f"the matrix has at least {count:,} runs, but the limit is {MAX_RUNS:,}: lower --runs, "
+            "or use `harness hunt`"
+        )
 
 
 def _with_joined_logins(options: Sequence[str]) -> Iterator[str]:
@@ -361,6 +372,7 @@ def read_matrix(path: Path) -> list[Matrix]:
 def read_state(folder: Path) -> MatrixState:
     """Return the state of a matrix to resume, with its secrets. Raises `UsageError`."""
     state = STATE.read(folder)
+    refuse_too_many_runs(state.matrices)
     if len(state.runs) != len(state.cells):
         raise UsageError(
             f"--resume {folder}: {STATE.name} is damaged: it lists "
@@ -391,7 +403,8 @@ def run_matrix(
     their threads. `run_command` must be picklable.
     """
     cells, completed = with_common_network(state.cells), state.completed(folder)
-    state.write(folder)
+    with writing_to(folder):
+        state.write(folder)
     errors: list[Entry] = []
     # Discard the earlier errors, because the runs that had them are about to be repeated.
     (folder / FAILED_RUNS_FILE).unlink(missing_ok=True)

@@ -19,6 +19,7 @@ from harness.campaigns.matrix import (
     MatrixState,
     read_matrix,
     read_state,
+    refuse_too_many_runs,
     run_matrix,
 )
 from harness.campaigns.repeat import SERIES_STOPPED, has_unmet_request
@@ -211,6 +212,7 @@ def _new_state(combinations: Sequence[Combination], scheduler: str | None) -> Ma
     names: dict[str, set[str]] = {}
     for params, scenario in combinations:
         matrices += _load_matrices(params)
+        refuse_too_many_runs(matrices)
         names.setdefault(next(matrices[-1].cells()).faults, set()).add(scenario)
     # Scenarios become equal if a variant overrides their faults.
     tests = named_tests(list(dict.fromkeys(matrices)) if len(combinations) > 1 else matrices)

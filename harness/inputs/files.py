@@ -24,6 +24,7 @@ MAX_TEST_FILE_BYTES: Final = 100_000  # locating an error parses the file many t
 MAX_SETTINGS_BYTES: Final = 8 << 20
 MAX_COMPOSE_BYTES: Final = 256 << 10  # the YAML parser is slow
 MAX_DATA_BYTES: Final = 256 << 20  # plans, initial values and stored results
+MAX_JSON_ITEMS: Final = 10_000_000  # an object of 3 bytes takes 64 bytes once it is decoded
 CHUNK_BYTES: Final = 1 << 16
 _KEY_PART: Final = r"""[ \t]*+(?:[\w-]++|"(?:[^"\\\n]|\\.)*+"|'[^'\n]*+')[ \t]*+"""
 _DEEP_KEY: Final = rf"(?m)(?:^|[\[{{,])(?:{_KEY_PART}\.){{{MAX_NESTING}}}"
@@ -46,6 +47,18 @@ def read_bounded(path: str | Path, limit: int = MAX_SETTINGS_BYTES) -> bytes:
         if os.fstat(file.fileno()).st_size > limit:
             raise TooLarge(path, limit)
         return join_chunks(limit_size(read_chunks(file), path, limit))
+
+
+def limit_json_items(text: bytes, path: str | Path) -> bytes:
+    """Pass on JSON that will be decoded without a schema. Raises OSError if it has too many items.
+
+    Each key and value follows a comma, a colon or an opening bracket. Counting those characters,
+    even within strings, bounds the memory of the decoded data.
+    """
+    if sum(map(text.count, b",:[{")) > MAX_JSON_ITEMS:
+        message = f"the content has more than the limit of {MAX_JSON_ITEMS:,} keys and values"
+        raise OSError(errno.EFBIG, message, str(path))
+    return text
 
 
 def require_small_file(path: str | Path) -> None:

@@ -15,7 +15,7 @@ from harness.formats.layout import ReaderOptions
 from harness.formats.text import check_line_lengths
 from harness.history import compressed
 from harness.history.compressed import read_decompressed
-from harness.inputs.files import TooLarge, parse_toml, read_bounded
+from harness.inputs.files import MAX_JSON_ITEMS, TooLarge, parse_toml, read_bounded
 
 FILES = {
     "keys.csv": "client,op,key,value,start,end\na,put,x,1,0,1\na,put,y,2,2,3\nb,get,x,SEEN,4,5\n",
@@ -123,3 +123,23 @@ def test_the_refusal_of_a_huge_file_states_the_limit(
         file.truncate(300 << 20)  # sparse
     assert run_command([*command.split(), "huge"]) == 254
     assert "larger than the limit of" in capsys.readouterr().err
+
+
+@pytest.mark.parametrize(
+    "command",
+    [
+        "run --env simulated --target redis-model --plan",
+        "check --model register h.csv --initial-per-key",
+    ],
+)
+def test_a_small_file_with_too_many_values_is_refused(
+    tmp_path: Path,
+    monkeypatch: pytest.MonkeyPatch,
+    capsys: pytest.CaptureFixture[str],
+    command: str,
+) -> None:
+    monkeypatch.chdir(tmp_path)
+    Path("h.csv").write_text(FILES["keys.csv"])
+    Path("many").write_text('{"plan": [' + "{}," * (MAX_JSON_ITEMS // 2) + "{}]}")
+    assert run_command([*command.split(), "many"]) == 254
+    assert "limit of 10,000,000 keys and values" in capsys.readouterr().err

@@ -14,7 +14,7 @@ from harness.errors import HistoryError, UsageError
 from harness.history.columns import freeze, split_key_value
 from harness.history.compressed import read_decompressed
 from harness.history.operations import Pair
-from harness.inputs.files import MAX_DATA_BYTES
+from harness.inputs.files import MAX_DATA_BYTES, limit_json_items
 from harness.models.initial import PerKey, initial_of, key_name
 
 if TYPE_CHECKING:
@@ -31,8 +31,12 @@ def read_per_key(argument: str) -> dict[str, Any]:
     """
     is_inline = argument.lstrip().startswith("{")
     try:
-        text = argument if is_inline else read_decompressed(Path(argument), MAX_DATA_BYTES)
+        text: str | bytes = argument
+        if not is_inline:
+            text = limit_json_items(read_decompressed(Path(argument), MAX_DATA_BYTES), argument)
         return msgspec.json.decode(text, type=dict[str, Any])
+    except OSError as e:
+        raise UsageError(f"--initial-per-key: cannot read {argument}: {e.strerror}") from e
     except (HistoryError, msgspec.DecodeError, UnicodeError, RecursionError) as e:
         raise UsageError(
             f'--initial-per-key: expected a JSON object such as {{"x": 10}}, or a file that '
