@@ -225,6 +225,8 @@ class Endpoint:
         """Send a segment once the sender's simulated CPU is free, after earlier segments."""
     def send_from_kernel(self, segment: bytes | str, later: int, /) -> None:
         """Send a segment `later` nanoseconds from now, unless a fault holds it back."""
+    def note_discarded(self, size: int, /) -> None:
+        """Note that the last `size` bytes that this end's kernel accepted will never be sent."""
     def reopen_window(self) -> None:
         """Reset the congestion window, because acknowledgements arrive again."""
     def is_buffer_full(self) -> bool:

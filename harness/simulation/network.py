@@ -5,6 +5,10 @@ connection: its segments are held, and sent once the link heals. The opposite st
 too, for lack of acknowledgements. A connection is ended by a running kernel (FIN, RST) or by a
 timer: keep-alive where it is enabled, or 924 s of retransmission. Lost segments are retransmitted,
 so a lossy link is only a slow one. Only a reset is never retransmitted.
+
+Each end receives a prefix of what its peer wrote. Code that drops data must therefore call
+`Endpoint.note_discarded`. Every read is compared with the written bytes, and a mismatch raises
+`CorruptStream`.
 """
 
 from __future__ import annotations
@@ -17,8 +21,9 @@ import socket
 from collections.abc import Callable, Collection, Iterable, Sequence
 from contextvars import copy_context
 from dataclasses import dataclass
-from typing import Any, Protocol
+from typing import Any, NoReturn, Protocol
 
+from harness.errors import EnvironmentFailed
 from harness.native._core import NANOS, RETRANSMIT_NS, SEND_BUFFER_BYTES, Callback
 from harness.simulation.link import OPERATOR, Delays, Link
 from harness.simulation.loop import SimulatedLoop
@@ -31,6 +36,10 @@ MAX_RETRANSMIT_WAIT_NS = 120 * NANOS  # Linux' TCP_RTO_MAX
 SYN_TRIES = 7  # with timeouts of 1, 2, 4, … s: 127 s in total
 # Segments queue behind any segment that is held back, so this empty one blocks a single connection.
 SILENCED = b""
+
+
+class CorruptStream(EnvironmentFailed):
+    """The simulator was about to deliver bytes that do not continue what the peer wrote."""
 
 
 class Hosts(Protocol):
@@ -263,6 +272,10 @@ class SimulatedNetwork:
                 self._start_retransmit_timer(end.peer)
             end.send_from_kernel("rst", 0)
 
+    def report_corrupt_stream(self, end: Endpoint, position: int) -> None:
+        """End the run with `CorruptStream`, outside all tasks, so that no code can handle it."""
+        self._events.at(0, end.link.source, _raise_corrupt_stream, end, position)
+
     # --- timeouts
 
     def _start_retransmit_timer(self, end: Endpoint) -> None:
@@ -379,8 +392,7 @@ class SimulatedNetwork:
             self._send_held(end, 0)
 
     def _send_held(self, end: Endpoint, later: int) -> None:
-        held = end.held.copy()
-        self.forget_held(end)
+        held = _take_held(end)
         end.silent_since = None
         for segment in held:
             end.send_from_kernel(segment, later)
@@ -423,12 +435,12 @@ class SimulatedNetwork:
         end.held[:] = segments
         end.link.held_now -= dropped
         end.link.dropped += dropped
+        end.note_discarded(dropped)
 
     @staticmethod
     def forget_held(end: Endpoint) -> None:
         """Drop the segments that a partition holds back at `end`."""
-        end.link.held_now -= sum(map(size_of, end.held))
-        end.held.clear()
+        end.note_discarded(sum(map(size_of, _take_held(end))))
 
     def reset(self, source: str, sink: str) -> int:
         """Reset the connections that `source` opened to `sink`; return their number."""
@@ -470,7 +482,8 @@ class SimulatedNetwork:
         for link in self.links():
             # The first segment of a backlog is already on the wire.
             while link.sender in names and len(link.backlog) > 1:
-                link.backlog.pop()
+                end, segment, _ = link.backlog.pop()
+                end.note_discarded(size_of(segment))
 
     def boot(self, names: Iterable[str]) -> None:
         """After machines boot, reset the old connections whose peers are still retransmitting."""
@@ -640,6 +653,22 @@ class _ConnectAttempt:
 def _is_blocked(end: Endpoint) -> bool:
     """Return whether a fault blocks the segments that an end sends."""
     return end.link.cut or SILENCED in end.held
+
+
+def _take_held(end: Endpoint) -> list[Segment]:
+    """Remove and return the segments that a partition holds back at `end`."""
+    held = end.held.copy()
+    end.held.clear()
+    end.link.held_now -= sum(map(size_of, held))
+    return held
+
+
+def _raise_corrupt_stream(end: Endpoint, position: int) -> NoReturn:
+    raise CorruptStream(
+        f"the simulator corrupted connection #{end.number // 2} from {end.link.sink} to "
+        f"{end.link.source} after {position} bytes. This is a bug in the harness, not a finding "
+        "about the server"
+    )
 
 
 def _next_retransmission(first_sent: int, now: int) -> int:

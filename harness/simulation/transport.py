@@ -46,6 +46,10 @@ class Wire(Protocol):
 
     def receive_at_closed_end(self, end: Endpoint, segment: Segment) -> None: ...
 
+    def report_corrupt_stream(self, end: Endpoint, position: int) -> None:
+        """End the run with an error, because `end` was about to read bytes out of sequence."""
+        ...
+
     def keep_alive(self, end: Endpoint) -> None:
         """Start keep-alive probes."""
         ...

@@ -12,6 +12,7 @@
 
 #include "simulation/events.hpp"
 #include "simulation/link.hpp"
+#include "simulation/written_bytes.hpp"
 #include "tcp.hpp"
 
 namespace harness {
@@ -56,6 +57,7 @@ class Endpoint {
     if (end.eof_sent) throw std::runtime_error("Cannot call write() after write_eof()");
     if (end.gone || !size_of(data)) return;
     end.unacknowledged_ += size_of(data);
+    if (!of(end.peer).gone) end.written_.append(data);
     send(self, data);
     bool is_above_limit =
         end.unacknowledged_ > end.high_water && end.unacknowledged() > end.high_water;
@@ -85,7 +87,14 @@ class Endpoint {
         return;
       }
     }
-    send_from_kernel(self, segment, 0);
+    pass_to_kernel(self, segment);
+  }
+
+  // Notes that the last `size` bytes that this end's kernel accepted will never be sent. Later
+  // writes may still be waiting for the CPU, and the peer must not read them after the gap.
+  void note_discarded(int64_t size) {
+    accepted_ -= size;
+    if (size) gap_at_ = std::min(gap_at_, accepted_);
   }
 
   // Sends a segment `later` nanoseconds from now, unless a fault holds it back.
@@ -121,9 +130,16 @@ class Endpoint {
       self.attr("receive_unreadable")(segment);
       return;
     }
+    Endpoint& sender = of(end.peer);
+    if (end.received_ >= sender.gap_at_) return;  // TCP delivers no data that follows a gap
+    if (!sender.written_.consume(segment)) {
+      end.network.attr("report_corrupt_stream")(self, end.received_);
+      return;
+    }
+    end.received_ += size_of(segment);
     // A partition delays the acknowledgement until the link heals.
     if (end.link_.cut)
-      of(end.peer).acks_held += size_of(segment);
+      sender.acks_held += size_of(segment);
     else
       acknowledge(end.peer, end.events_.now + 2 * LOOPBACK_NS, size_of(segment));
     static PyObject* const method = PyUnicode_InternFromString("data_received");
@@ -176,6 +192,12 @@ class Endpoint {
   int64_t last_arrival_ns_ = 0;  // the arrival time of the last segment sent; keeps them in order
   // Segments that wait until the sender's simulated CPU is free.
   std::deque<nb::object> unsent_;
+  // Segments that have arrived, and wait for a busy or paused process.
+  std::deque<nb::object> arrived_;
+  WrittenBytes written_;
+  int64_t accepted_ = 0;        // bytes that the kernel has accepted and not discarded
+  int64_t gap_at_ = INT64_MAX;  // the stream position of the first discarded byte
+  int64_t received_ = 0;        // bytes that the protocol has read
   int64_t unacknowledged_ = 0;
   std::deque<std::pair<int64_t, int64_t>> acks_;  // in flight: arrival time and bytes
 
@@ -192,6 +214,11 @@ class Endpoint {
 
   // Returns whether a fault blocks this end's segments, or their acknowledgements.
   bool is_partitioned() const { return link_.cut || has_held() || of(peer).link_.cut; }
+
+  static void pass_to_kernel(nb::handle self, nb::handle segment) {
+    of(self).accepted_ += size_of(segment);
+    send_from_kernel(self, segment, 0);
+  }
 
   static void send_on_link(nb::handle self, nb::handle segment, int64_t later) {
     Endpoint& end = of(self);
@@ -230,7 +257,7 @@ class Endpoint {
   static void send_deferred(nb::handle self, nb::handle) {
     nb::object segment = std::move(of(self).unsent_.front());
     of(self).unsent_.pop_front();
-    send_from_kernel(self, segment, 0);
+    pass_to_kernel(self, segment);
   }
 
   // Receives a segment in the kernel. On a machine without power, every end is gone.
@@ -242,10 +269,14 @@ class Endpoint {
     }
     if (!of(end.peer).is_partitioned()) of(end.peer).silent_since = nb::none();
     end.undelivered += size_of(segment);
-    end.events_.deliver(end.process, work(deliver, self, segment));
+    end.arrived_.push_back(nb::borrow(segment));
+    end.events_.deliver(end.process, work(deliver, self, nb::none()));
   }
 
-  static void deliver(nb::handle self, nb::handle segment) {
+  // Receives the oldest waiting segment, because a pause can reorder the calls of this step.
+  static void deliver(nb::handle self, nb::handle) {
+    nb::object segment = std::move(of(self).arrived_.front());
+    of(self).arrived_.pop_front();
     of(self).undelivered -= size_of(segment);
     receive(self, segment);
   }

@@ -58,6 +58,7 @@ void bind_endpoint(nb::module_& m) {
       .def("write", &Endpoint::write, "data"_a.none())
       .def("send", &Endpoint::send)
       .def("send_from_kernel", &Endpoint::send_from_kernel)
+      .def("note_discarded", &Endpoint::note_discarded)
       .def("reopen_window", [](Endpoint& self) { self.window.reopen(); })
       .def("is_buffer_full", &Endpoint::is_buffer_full)
       .def("transmit", &Endpoint::transmit)
