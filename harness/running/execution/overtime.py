@@ -156,7 +156,12 @@ class Overtime:
                 return
             for fault in list(self._ineffective.values()):
                 cycle = self._plan_cycle(fault, attempt)
-                if run.nemesis.faults_to_heal() or seconds(cycle[-1].until_s) > self._deadline:
+                # A replay of a run that had no default overtime gets none either.
+                is_allowed = run.spec.overtime_s or run.parts.has_generated_plan
+                fits = seconds(cycle[-1].until_s) <= self._deadline
+                if run.nemesis.faults_to_heal() or not (
+                    fits and (is_allowed or self._stored(cycle))
+                ):
                     self._ineffective.clear()  # give up, so that the clients stop
                     return
                 if fault.name in self._ineffective:
@@ -200,14 +205,19 @@ class Overtime:
     def _aimed(self, cycle: Sequence[PlannedFault], *, is_first: bool) -> Sequence[PlannedFault]:
         """Aim a cycle that is due as a generated plan would be. A replay keeps the stored aim."""
         run = self._run
-        stored = run.parts.plan.overtime_faults[len(self.added) :][: len(cycle)]
-        if [each.fault for each in stored] == [each.fault for each in cycle]:
+        if stored := self._stored(cycle):
             return [replace(a, arguments=b.arguments) for a, b in zip(cycle, stored, strict=True)]
         if not run.parts.has_generated_plan:
             return cycle
         if is_first:
             cycle = with_primaries_first(cycle, self._repeatable, run.spec, run.parts.system)
         return cycle if self._aim is None else self._aim.repeated(cycle, self._time)
+
+    def _stored(self, cycle: Sequence[PlannedFault]) -> Sequence[PlannedFault]:
+        """Return the next cycle of the run that is being replayed, if it is the same cycle."""
+        stored = self._run.parts.plan.overtime_faults[len(self.added) :][: len(cycle)]
+        old, new = ([(e.fault, round(e.until_s - e.at_s, 3)) for e in c] for c in (stored, cycle))
+        return stored if old == new else ()
 
     def _schedule(self, cycle: Sequence[PlannedFault]) -> Generator:
         """Return the generator of a cycle, whose faults are numbered after all earlier ones."""
