@@ -85,7 +85,8 @@ if(CMAKE_SYSTEM_NAME STREQUAL "Linux" AND CMAKE_SIZEOF_VOID_P EQUAL 8)
   if(CMAKE_SYSTEM_PROCESSOR MATCHES "^(x86_64|aarch64)$")
     add_executable(harness-supervisor harness/native/preload/supervisor.c
       harness/native/preload/supervisor_calls.c harness/native/preload/supervisor_pending.c
-      harness/native/preload/supervisor_thread.c ${DISK_SOURCES})
+      harness/native/preload/supervisor_signals.c harness/native/preload/supervisor_thread.c
+      ${DISK_SOURCES})
     target_compile_options(harness-supervisor PRIVATE -std=gnu11 -D_GNU_SOURCE)
     # The image of a static server may have no C library, so link statically if libc.a is installed.
     include(CheckCSourceCompiles)

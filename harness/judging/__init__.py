@@ -5,7 +5,8 @@ that word it. Continue in this order:
 
 1. Which checks apply: `requirements`, `selection`.
 2. What each result shows: `not_recorded`, `basis`, `occasions`, `clock_exemptions`,
-   `unproven_roles`, `blind_spots`, `long_computations`, `repairs`, `unreached_limits`.
+   `unproven_roles`, `blind_spots`, `long_computations`, `repairs`, `unreached_limits`,
+   `interrupted_calls`.
 3. What failed: `violations`, `failures`, `violation_time`, `serving_roles`.
 4. Why it failed, and whether the design allows that: `missing_writes`, `restarts`, `attribution`,
    `expected_loss`.

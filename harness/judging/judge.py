@@ -33,6 +33,7 @@ from harness.judging.caveats import related_guarantees, run_caveats, scope_cavea
 from harness.judging.clock_exemptions import with_true_time
 from harness.judging.expected_loss import expected_loss_warnings, with_cause
 from harness.judging.headline import with_headlines
+from harness.judging.interrupted_calls import excuse_interrupted_calls
 from harness.judging.long_computations import describe_long_computations, excuse_long_computations
 from harness.judging.missing_writes import cause_of
 from harness.judging.not_recorded import mark_undeduced
@@ -117,6 +118,7 @@ def judge(
     observed = discount_repairs(observed, record.target.findings, own, recorded)
     claims = _apply_excuses_and_requests(observed, checkers, requirements, recorded, record)
     claims = with_unreached_limits(claims, checkers.all, workload, recorded, record)
+    claims = excuse_interrupted_calls(claims, recorded)
     claims = with_untested_configuration(claims, scope, recorded, record)
     decision = _decide(require_tests(claims, requirements), checkers, recorded, record)
 

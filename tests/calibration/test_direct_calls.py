@@ -1,4 +1,4 @@
-"""By default, a power loss is right about a user's database that makes direct system calls."""
+"""By default, the verdict on a user's database does not depend on how its calls are intercepted."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.calibration.runs import INVALID, VALID, Outcome, Scenario, run
+from tests.calibration.runs import INVALID, UNKNOWN, VALID, Outcome, Scenario, run
 from tests.calibration.systems import Change
 from tests.support.exploration import soak
 
@@ -21,6 +21,9 @@ pytestmark = [
     pytest.mark.real,
     pytest.mark.skipif(sys.platform != "linux", reason="the interceptors are for Linux"),
 ]
+on_x86 = pytest.mark.skipif(
+    platform.machine() != "x86_64", reason="the instruction is that of x86-64"
+)
 DIRECT_CALL = """
 long direct(long number, long a, long b, long c) {
   __asm__ volatile("syscall" : "+a"(number) : "D"(a), "S"(b), "d"(c) : "rcx", "r11", "memory");
@@ -79,12 +82,35 @@ for await (const line of readline.createInterface({ input: process.stdin })) {
   console.log(JSON.stringify({ id, type: "ok", value }));
 }
 """
+# Makes the harness fall back to the library, which misses the direct writes of PYTHON_STORE.
+CREATE_IO_URING = """
+import ctypes
+ctypes.CDLL(None).syscall(425, 1, ctypes.create_string_buffer(120))
+"""
+# Replaces the direct calls of PYTHON_STORE with calls that abort on errors. Until the first
+# restart, a timer sends signals. The last argument states whether their handler has SA_RESTART.
+WITH_SIGNALS = """
+import signal
+signal.signal(signal.SIGALRM, lambda *arguments: None)
+signal.siginterrupt(signal.SIGALRM, sys.argv[4] != "SA_RESTART")
+libc = ctypes.CDLL(None)
+delay_s = 0 if os.path.exists("started") else 10e-6
+os.makedirs("started", exist_ok=True)
+def direct(number, fd, data, size):
+    signal.setitimer(signal.ITIMER_REAL, delay_s, 200e-6)
+    result = libc.write(fd, data, size) if number == WRITE else libc.fsync(fd)
+    signal.setitimer(signal.ITIMER_REAL, 0)
+    if result < 0:
+        os.abort()
+"""
 POWER_LOSS = {"fault": "power-all", "at_s": 1, "until_s": 1.1}
 HOUR_MS = 3_600_000
 CLOCK_JUMP = {"fault": "clock-jump", "at_s": 0.2, "until_s": 0.7, "arguments": {"ms": -2 * HOUR_MS}}
 
 
-def expect(verdict: str, folder: Path, start: Sequence[str], *faults: dict[str, object]) -> Outcome:
+def run_store(
+    folder: Path, start: Sequence[str], *faults: dict[str, object], is_correct: bool
+) -> Outcome:
     @contextmanager
     def system(folder: Path, changes: Sequence[Change]) -> Iterator[list[str]]:
         (folder / "store.toml").write_text(f"""
@@ -102,12 +128,25 @@ def expect(verdict: str, folder: Path, start: Sequence[str], *faults: dict[str, 
         yield [str(folder / "store.toml")]
 
     scenario = Scenario("direct", "set", 1.7, [*faults, POWER_LOSS], system=system)
-    outcome = run(folder, scenario, *[Change()] * (verdict == INVALID))
+    return run(folder, scenario, *[Change()] * (not is_correct))
+
+
+def expect(verdict: str, folder: Path, start: Sequence[str], *faults: dict[str, object]) -> Outcome:
+    outcome = run_store(folder, start, *faults, is_correct=verdict != INVALID)
     assert (outcome.verdict, outcome.checks["set"]) == (verdict, verdict), outcome.output
     return outcome
 
 
-@pytest.mark.skipif(platform.machine() != "x86_64", reason="the instruction is that of x86-64")
+def write_python_store(folder: Path, prelude: str = "") -> list[str]:
+    """Return the start of PYTHON_STORE's command. `prelude` runs before the first request."""
+    shim, store = folder / "direct.so", folder / "store.py"
+    argv = ["cc", "-shared", "-fPIC", "-xc", "-", "-o", str(shim)]
+    subprocess.run(argv, input=DIRECT_CALL, text=True, check=True)
+    store.write_text(PYTHON_STORE.replace("for request in", f"{prelude}for request in"))
+    return ["python3", "-S", str(store), str(shim)]
+
+
+@on_x86
 @pytest.mark.parametrize(
     ("sync", "verdict", "with_clocks"),
     [
@@ -118,15 +157,43 @@ def expect(verdict: str, folder: Path, start: Sequence[str], *faults: dict[str, 
     ],
 )
 def test_direct_writes_and_syncs_are_tracked(nothing_left, sync, verdict, with_clocks) -> None:
-    shim, store = nothing_left / "direct.so", nothing_left / "store.py"
-    argv = ["cc", "-shared", "-fPIC", "-xc", "-", "-o", str(shim)]
-    subprocess.run(argv, input=DIRECT_CALL, text=True, check=True)
-    store.write_text(PYTHON_STORE)
-    an_hour_ago = store.stat().st_mtime - HOUR_MS / 1000
-    start = ["python3", "-S", str(store), str(shim), sync, str(an_hour_ago)]
+    an_hour_ago = nothing_left.stat().st_mtime - HOUR_MS / 1000
+    start = [*write_python_store(nothing_left), sync, str(an_hour_ago)]
     expect(verdict, nothing_left, start, *[CLOCK_JUMP] * with_clocks)
     log = (nothing_left / "latest" / "logs" / "n1" / "n1.log").read_text()
     assert ("the clock is behind" in log) == with_clocks
+
+
+@on_x86
+def test_a_fallback_to_the_library_hides_no_direct_overwrite(nothing_left) -> None:
+    start = [*write_python_store(nothing_left, CREATE_IO_URING), "none", "0"]
+    outcome = run_store(nothing_left, start, is_correct=False)
+    assert outcome.verdict == UNKNOWN, outcome.output
+    assert "'table' was overwritten" in outcome.reasons["coverage"]
+
+
+@on_x86
+@pytest.mark.soak
+@pytest.mark.parametrize(("sync", "verdict"), [("sync", VALID), ("none", INVALID)])
+def test_a_fallback_to_the_library_tracks_other_overwrites(nothing_left, sync, verdict) -> None:
+    prelude = CREATE_IO_URING + WITH_SIGNALS
+    expect(verdict, nothing_left, [*write_python_store(nothing_left, prelude), sync, "0", "none"])
+
+
+@on_x86
+def test_eintr_from_the_supervisor_fails_no_check(nothing_left) -> None:
+    start = [*write_python_store(nothing_left, WITH_SIGNALS), "sync", "0", "none"]
+    outcome = run_store(nothing_left, start, is_correct=False)
+    assert outcome.verdict == UNKNOWN, outcome.output
+    assert "set SA_RESTART for signal 14" in outcome.reasons["crashes"]
+
+
+@on_x86
+@pytest.mark.soak
+@pytest.mark.parametrize(("sync", "verdict"), [("sync", VALID), ("none", INVALID)])
+def test_restarted_calls_leave_a_definite_verdict(nothing_left, sync, verdict) -> None:
+    start = [*write_python_store(nothing_left, WITH_SIGNALS), sync, "0", "SA_RESTART"]
+    expect(verdict, nothing_left, start)
 
 
 @pytest.mark.skipif(shutil.which("node") is None, reason="node is not installed")

@@ -68,6 +68,9 @@ class Audit:
             inode.
         has_writes: Whether any file was created or written through the library.
         with_dropped_pages: The inodes with pages that a failed sync has left unwritten.
+        as_synced: The state of each file at its last sync, if no change was recorded since then.
+        suspects_overwrites: Whether the server may overwrite data with direct system calls, which
+            the library misses. A later modification time is then evidence of such a write.
     """
 
     found: list[str] = field(default_factory=list)
@@ -76,12 +79,18 @@ class Audit:
     untouched: dict[int, FileStat] = field(default_factory=dict)
     has_writes: bool = False
     with_dropped_pages: set[int] = field(default_factory=set)
+    as_synced: dict[int, FileStat] = field(default_factory=dict)
+    suspects_overwrites: bool = False
     _changed: list[str] = field(default_factory=list)
     _untrackable: dict[int, set[str]] = field(default_factory=dict)
 
     def apply_line(self, kind: str, values: Sequence[int], names: Sequence[str]) -> None:
         """Apply one recorded file operation. The module `journal` explains `kind`."""
         self.has_writes |= kind in "CO"
+        if kind == "S" and len(values) == 3:
+            self.as_synced[values[0]] = FileStat(*values)
+        elif kind in "ACFGSTWY":
+            self.as_synced.pop(values[0], None)
         if kind == "Z":
             self.found.append(BYPASSES[values[0]])
         elif kind == "K":
@@ -158,7 +167,16 @@ class Audit:
                 yield name, "changed"
             elif file.size < durable.get(file.inode, 0):
                 yield name, "truncated"
+            elif self.suspects_overwrites and self._is_overwritten(file, listed):
+                yield name, "overwritten"
         inodes = {file.inode for file in listed.values()}
         for name, inode in sorted(self.expected.items()):
             if inode not in inodes and durable.get(inode):
                 yield name, "removed or replaced"
+
+    def _is_overwritten(self, file: FileStat, listed: Mapping[str, FileStat]) -> bool:
+        """Return whether a file was modified in place after its last sync, without a record."""
+        synced = self.as_synced.get(file.inode, file)
+        # The library finds the stores to a mapped file by comparing the file with its image.
+        is_mapped = f"{STATE_DIR}/images/{file.inode}" in listed
+        return 0 < file.size == synced.size and file.differs_from(synced) and not is_mapped

@@ -15,6 +15,7 @@ NAME: Final = "libharness-preload.so"
 SUPERVISOR: Final = "harness-supervisor"
 STATE_DIR: Final = ".harness"  # the LD_PRELOAD library's subdirectory in each data directory
 DATA, CLOCK = "HARNESS_DATA", "HARNESS_CLOCK"
+INTERRUPTIONS: Final = "HARNESS_INTERRUPTIONS"  # see supervisor_signals.c
 
 
 def library_path() -> Path:
@@ -86,6 +87,17 @@ class DiskClockController:
     def supervisor(self) -> str:
         """The path to which the seccomp supervisor is copied."""
         return f"{self.library.rpartition('/')[0]}/{SUPERVISOR}"
+
+    @property
+    def interruptions(self) -> str:
+        """The supervisor's list of interrupting signals, which outlives the data directory."""
+        return f"{self.library.rpartition('/')[0]}/interruptions-{self.data.rpartition('/')[2]}"
+
+    async def interrupting_signals(self) -> list[int]:
+        """Return the signals that may have made a suspended call fail with EINTR."""
+        path = shlex.quote(self.interruptions)
+        listed = await self.shell.run(f"[ ! -e {path} ] || cat {path}\n")
+        return sorted(set(map(int, listed.split())))
 
     def for_clocks_only(self) -> DiskClockController:
         """Return a controller whose library leaves the process's files to the supervisor.

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import base64
+import contextlib
 import os
 import shlex
 from collections.abc import Mapping, Sequence
@@ -28,6 +29,7 @@ from harness.environments.protocol import (
 from harness.environments.shell import LocalShell, Shell
 from harness.errors import EnvironmentFailed, UsageError
 from harness.history.event_types.damaged_files import FileDamaged
+from harness.history.event_types.observations import CallsInterrupted
 from harness.history.file_damage import Damage, printable_name
 from harness.random_streams import stream
 from harness.results.disk_evidence import FileCopies
@@ -76,6 +78,7 @@ class Preloading:
     Attributes:
         prefers_supervisor: Whether `intercept=auto` uses the supervisor on every host that supports
             it. Set it before `open`.
+        calls_libc: Whether the servers are known to make all file operations through the C library.
     """
 
     options: Mapping[str, str] = {
@@ -94,6 +97,7 @@ class Preloading:
     processes: dict[str, str]
     given: EnvironmentOptions
     prefers_supervisor = False
+    calls_libc = True
     _preloads = False
     _needs_clocks = False
     _supervised: frozenset[str] = frozenset()  # the processes that run under the supervisor
@@ -204,7 +208,19 @@ class Preloading:
         else:
             return self.preloaded(spec, others)
         self._supervised |= {spec.name}
-        return replace(spec, argv=[machine.supervisor, machine.data, *spec.argv])
+        argv = [machine.supervisor, machine.data, *spec.argv]
+        variables = {**spec.env, control.INTERRUPTIONS: machine.interruptions}
+        return replace(spec, argv=argv, env=variables)
+
+    async def interrupted_calls(self) -> list[CallsInterrupted]:
+        """Return an event for each process whose calls the supervisor may have made fail."""
+        events = []
+        for process in sorted(self._supervised):
+            # A host that has become unreachable must not cost the run its history.
+            with contextlib.suppress(EnvironmentFailed):
+                if signals := await self.machine(process).interrupting_signals():
+                    events.append(CallsInterrupted(process=process, signals=signals))
+        return events
 
     async def _try_supervisor(self, machine: DiskClockController) -> bool:
         """Install the supervisor on a host if it is preferred, and return whether it runs there."""
@@ -375,6 +391,8 @@ class Preloading:
         # The server wrote but was never seen to sync, so it may sync with direct system calls.
         if counters.unwatched and not counters.syncs and cache.audit.has_writes:
             cache.audit.found.append(UNOBSERVED_SYNCS_REASON)
+        is_fallback = self._interceptor() == "auto" and process not in self._supervised
+        cache.audit.suspects_overwrites = is_fallback and not self.calls_libc
         rng = stream(self.given.seed, f"disk/{process}/{self._power_losses}")
         loses_all = self.given.own.get(UNSYNCED_OPTION) == "lost"
         patterns = self.ignored_files(process)

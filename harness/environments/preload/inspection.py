@@ -15,10 +15,10 @@ from harness.environments.preload.journal import PageCache
 
 # An awk program that keeps only the latest of consecutive syncs of a file; there may be millions.
 _COMPACT_JOURNAL: Final = (
-    '$1 == "S" && NF == 4 && $3 "" == inode'
+    '$1 == "S" && NF < 6 && $3 "" == inode'
     " { if ($2 + 0 > number) { held = $0; number = $2 + 0 }; next }"
     ' { if (held != "") print held; held = inode = "" }'
-    ' $1 == "S" && NF == 4 { held = $0; inode = $3 ""; number = $2 + 0; next }'
+    ' $1 == "S" && NF < 6 { held = $0; inode = $3 ""; number = $2 + 0; next }'
     ' { print } END { if (held != "") print held }'
 )
 _STAT_FILES_SCRIPT: Final = (

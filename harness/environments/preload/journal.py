@@ -5,8 +5,9 @@ the call began, and the fields below. `inode` also encodes the device, and `size
 at that moment. Names are hexadecimal, and relative if they are in the data directory; a file
 created with O_TMPFILE has none.
 
-    S inode size [first end]: a file, or a range of it, was synced
-    F inode size [first end]: that sync failed
+    S inode size [mtime]: a file was synced
+    S inode size first end: a range of a file was synced
+    F inode size [first end]: such a sync failed
     Y inode size first end: a range is about to be written synchronously
     G inode size new-size: a file is about to be extended without a write
     A inode size count number: at the power loss, no sync had begun for `count` appends behind
@@ -189,7 +190,7 @@ def _apply_content_change(
     # This comes first, because it can write back the file as it was at a rename.
     if kind in "SY":
         _persist_file_name(cache, inode)
-    if kind == "S" and not values:
+    if kind == "S" and len(values) < 2:
         file.sync_all(number, size)
         return
     file.observe_size(number, size)

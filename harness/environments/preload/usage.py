@@ -48,7 +48,7 @@ class Usage:
         inode = values[0] if values else 0
         if kind in "DRSTUY":
             self.steps.append(number)
-        if kind in "CT" or (kind == "S" and len(values) == 2):
+        if kind in "CT" or (kind == "S" and len(values) < 4):
             self.unsynced_renames.pop(inode, None)
         if kind in "SY":
             self.synced.add(inode)

@@ -87,6 +87,18 @@ class LongComputation(msgspec.Struct, frozen=True, kw_only=True):
     until: int
 
 
+class CallsInterrupted(msgspec.Struct, frozen=True, kw_only=True):
+    """The seccomp supervisor may have made a system call of a server fail with EINTR.
+
+    Attributes:
+        signals: The numbers of the signals that the server handles without SA_RESTART.
+    """
+
+    NAME: ClassVar[str] = "calls-interrupted"
+    process: str
+    signals: list[int]
+
+
 Service = Literal["leader", "reads", "writes"]
 
 

@@ -22,7 +22,8 @@ static void record_listed_file(const char* path, enum ListingReason listing) {
   int64_t number = next_sequence_number();  // before the size is read, as for any sync
   if (listing == POWERED_OFF || !exists_at(AT_FDCWD, path, &file)) return;
   if (listing != SYNCED) record_file_state('N', &file, data_name(path));
-  append_journal_line('S', number, (int64_t[]){file_id(&file), file.st_size}, 2, NULL, NULL);
+  int64_t values[] = {file_id(&file), file.st_size, modified_ns(&file)};
+  append_journal_line('S', number, values, 3, NULL, NULL);
   // The server may have the file open, but the line that marks it as tracked was in the previous
   // journal.
   if (listing == WHILE_RUNNING) record_file_state('O', &file, data_name(path));

@@ -35,11 +35,14 @@ void append_journal_line(char kind, int64_t number, const int64_t* values, int c
   errno = saved_errno;
 }
 
+int64_t modified_ns(const struct stat* file) {
+  return file->st_mtim.tv_sec * (int64_t)NANOS + file->st_mtim.tv_nsec;
+}
+
 // Appends a journal line with a file's id, size, modification time and name.
 void record_file_state(char kind, const struct stat* file, const char* name) {
-  int64_t modified = file->st_mtim.tv_sec * (int64_t)NANOS + file->st_mtim.tv_nsec;
   append_journal_line(kind, next_sequence_number(),
-                      (int64_t[]){file_id(file), file->st_size, modified}, 3, name, NULL);
+                      (int64_t[]){file_id(file), file->st_size, modified_ns(file)}, 3, name, NULL);
 }
 
 // Records in the journal of disk writes that changes to the open file are tracked from now on.

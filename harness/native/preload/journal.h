@@ -20,6 +20,7 @@ enum FileBypass {
 int64_t next_sequence_number(void);
 void append_journal_line(char kind, int64_t number, const int64_t* values, int count,
                          const char* name, const char* other);
+int64_t modified_ns(const struct stat* file);
 void record_file_state(char kind, const struct stat* file, const char* name);
 bool record_tracked_file(int fd);
 void record_outside_file(int fd, bool is_changed);

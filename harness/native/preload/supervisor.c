@@ -10,7 +10,7 @@
 // signal, such as Go's SIGURG, can interrupt and restart a suspended call at any time. Recording a
 // call twice is harmless, but executing it twice is not. SECCOMP_FILTER_FLAG_WAIT_KILLABLE_RECV
 // would prevent most restarts, but a thread that waits for a paused supervisor could then be
-// neither stopped nor frozen.
+// neither stopped nor frozen. Without SA_RESTART the call fails instead; see supervisor_signals.c.
 //
 // This file starts the server, forwards signals to it, and exits with its status.
 //
@@ -29,6 +29,7 @@
 #include "directories.h"
 #include "supervisor_calls.h"
 #include "supervisor_pending.h"
+#include "supervisor_signals.h"
 
 enum { MIN_LISTENER_FD = 200 };  // above the descriptors that shell scripts usually redirect
 enum { LOG_FLUSH_US = 50000 };   // time for a descendant such as `tee` to copy the last output
@@ -105,6 +106,9 @@ static void reap_children(void) {
     pid_t server = child ? child : listening;
     if (is_exiting || (server && exited != server)) continue;
     exit_status = status;
+    // A server may give up after EINTR without another call that would reveal the interruption.
+    bool was_killed = is_terminating || (WIFSIGNALED(status) && WTERMSIG(status) == SIGKILL);
+    if (status && !was_killed) report_interruption();
     bool may_have_daemon = !listening || is_alive(listening);
     if (server && (status || is_terminating || !may_have_daemon)) exit_after_log_flush();
     child = 0;
@@ -119,6 +123,7 @@ static void handle_signal(int number) {
     if (number == SIGALRM) exit_like_server();
   } else if (child || listening) {
     is_terminating |= number == SIGTERM;
+    note_forwarded_signal(number);
     kill(child ? child : listening, number);
   }
 }

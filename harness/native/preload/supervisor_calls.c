@@ -9,6 +9,7 @@
 #include "paths.h"
 #include "shortages.h"
 #include "supervisor_pending.h"
+#include "supervisor_signals.h"
 
 enum { MAY_CHANGE = O_CREAT | O_TRUNC | O_WRONLY | O_RDWR };
 enum { ANSWERED = -2 };  // the call needs no further response
@@ -29,6 +30,7 @@ static const int READS[] = {SYS_read, SYS_readv, SYS_pread64, SYS_preadv, SYS_pr
 // The calls that matter only if an argument has one of the given bits.
 static const struct { int call, argument, bits; } FLAGGED[] = {
     {SYS_openat, 2, MAY_CHANGE}, {SYS_mmap, 3, MAP_SHARED}, {SYS_mprotect, 2, PROT_WRITE},
+    {SYS_rt_sigaction, 1, ~0},
 #ifdef SYS_open
     {SYS_open, 1, MAY_CHANGE},
 #endif
@@ -294,7 +296,8 @@ static int on_call(const Call* call) {
     case SYS_msync: return sync_if(begin_msync(call->thread, a, b, c, &current_sync));
     case SYS_io_submit:
     case IO_URING_SETUP: record_bypass(ASYNCHRONOUS); break;
-    case SYS_listen: break;  // for supervisor.c
+    case SYS_listen: note_server_call(call); break;
+    case SYS_rt_sigaction: note_sigaction(call); break;
     default: record_bypass(UNINSPECTED);
   }
   // clang-format on
@@ -302,9 +305,13 @@ static int on_call(const Call* call) {
 }
 
 void handle_call(const Call* call) {
+  note_received_call(call);
   record_completed_changes(call->thread);
   int outcome = on_call(call);
-  if (outcome == SYNC_FIRST) hold_sync(call, &current_sync);
+  if (outcome == SYNC_FIRST) {
+    note_server_call(call);
+    hold_sync(call, &current_sync);
+  }
   close_borrowed();
   if (outcome != SYNC_FIRST && outcome != ANSWERED) respond(call, outcome);
 }

@@ -15,13 +15,17 @@
 enum { LINK_BYTES = 64 };
 
 int listener;
+bool has_lost_response;
 
 // The descriptors that were opened for the current call, which has at most two files.
 static int borrowed[2], borrowed_count;
 
 static bool send_response(struct SeccompResponse response) {
-  while (raw_syscall(SYS_ioctl, listener, SEND, &response) != 0)
-    if (errno != EINTR) return false;
+  while (raw_syscall(SYS_ioctl, listener, SEND, &response) != 0) {
+    if (errno == EINTR) continue;
+    has_lost_response = true;
+    return false;
+  }
   return true;
 }
 

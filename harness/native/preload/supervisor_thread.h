@@ -12,7 +12,8 @@ struct Path {
   char name[PATH_BYTES];
 };
 
-extern int listener;  // the descriptor on which calls arrive
+extern int listener;            // the descriptor on which calls arrive
+extern bool has_lost_response;  // set when a call was interrupted before its response
 
 bool respond(const Call* call, int error);
 bool respond_with_result(const Call* call, uint64_t result);

@@ -80,8 +80,9 @@ bool take_sync_failure(const struct Sync* sync) {
 static void append_sync_line(char kind, const struct SyncedRange* synced) {
   int64_t values[] = {file_id(&synced->file), synced->file.st_size, synced->range.first,
                       synced->range.end};
-  append_journal_line(kind, synced->number, values, synced->range.end == INT64_MAX ? 2 : 4, NULL,
-                      NULL);
+  int count = synced->range.end == INT64_MAX ? 2 : 4;
+  if (kind == 'S' && count == 2) values[count++] = modified_ns(&synced->file);
+  append_journal_line(kind, synced->number, values, count, NULL, NULL);
 }
 
 // Records and counts an injected failure, and sets errno.

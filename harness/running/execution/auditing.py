@@ -6,6 +6,7 @@ from collections.abc import Mapping
 
 from msgspec.structs import replace
 
+from harness.environments.preload.disk_clock_faults import Preloading
 from harness.environments.protocol import SimulatesBinaries
 from harness.errors import EnvironmentFailed
 from harness.history.event_types.observations import LOGS, BlindSpot
@@ -60,6 +61,9 @@ async def look_for_crashes(run: RunContext) -> None:
             if alarm in text:
                 damage = alarm in features.damage
                 run.note(Alarm(process=process, what=f"logged {alarm!r}", damage=damage))
+    if isinstance(run.env, Preloading):
+        for interrupted in await run.env.interrupted_calls():
+            run.note(interrupted)
     run.note_observations()
     run.note(Ended())
 

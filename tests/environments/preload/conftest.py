@@ -33,6 +33,7 @@ class PreloadedDisk:
         # The ways in which the program bypassed the LD_PRELOAD library, as reported at the last
         # power loss.
         self.bypassed: tuple[str, ...] = ()
+        self.suspects_overwrites = False
         self.zero_tails: dict[str, int] = {}
         self.damage: dict[str, FileDamaged] = {}
         self.copies: list[FileCopies] = []
@@ -71,6 +72,7 @@ class PreloadedDisk:
         cache, files = inspection.parse_inspection(
             asyncio.run(shell.run(inspection.inspect_script(data))), is_ext4=ext4
         )
+        cache.audit.suspects_overwrites = self.suspects_overwrites
         loss = power.plan_power_loss(data, cache, files, rng or DropUnsynced())
         damage = loss.damage if copy else ()
         self.copies = asyncio.run(copying.run_with_copies(self.machine, loss.script, damage))

@@ -137,6 +137,7 @@ def test_random_programs_lose_the_same_data_as_with_the_library(tmp_path: Path) 
         code, outcomes = random_program(random.Random(seed)), []
         for kind in (PreloadedDisk, SupervisedDisk):
             each = kind(tmp_path / f"{kind.__name__}{seed}")
+            each.suspects_overwrites = kind is PreloadedDisk  # which must find none
             each.order("sync", seed % 2)
             errors, before = each.python(code), each.files()
             after = each.cut(random.Random(seed), ext4=seed % 3 == 0)
@@ -297,6 +298,41 @@ def test_a_failed_start_gives_the_reason(disk: SupervisedDisk) -> None:
         with running(disk, *argv) as process:
             assert reason in process.stderr.read()
             assert process.wait() == 97
+
+
+# --- interrupted calls
+
+
+@pytest.mark.parametrize(
+    ("handler", "is_server", "expected"),
+    [
+        ("signal(SIGALRM, print)", True, [signal.SIGALRM]),
+        ("signal(SIGALRM, print)", False, []),
+        ("signal(SIGALRM, print), siginterrupt(SIGALRM, False), signal(SIGTERM, print)", True, []),
+    ],
+)
+def test_interruptions_are_reported_if_a_server_lacks_sa_restart(
+    disk: SupervisedDisk, tmp_path: Path, handler: str, is_server: bool, expected: list[int]
+) -> None:
+    report = tmp_path / "interruptions"
+    disk.env[control.INTERRUPTIONS] = str(report)
+    output = disk.python(f"""import ctypes, socket
+from signal import *
+print = lambda *arguments: None
+{handler}
+if {is_server}: socket.create_server(('127.0.0.1', 0))
+f, libc = os.open('a', os.O_WRONLY | os.O_CREAT), ctypes.CDLL(None)
+supervisor = os.getppid()
+if not os.fork():
+    time.sleep(0.2), os.kill(supervisor, SIGCONT), os._exit(0)
+os.kill(supervisor, SIGSTOP)
+setitimer(ITIMER_REAL, 0.02, 0.02)
+result = libc.write(f, b'x', 1)
+setitimer(ITIMER_REAL, 0)
+os.write(1, b'%d' % result)
+""")
+    assert output == ("1" if "siginterrupt" in handler else "-1")
+    assert list(map(int, report.read_text().split() if report.exists() else [])) == expected
 
 
 # --- choosing the mechanism
