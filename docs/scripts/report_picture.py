@@ -38,7 +38,7 @@ def run_readme_example() -> str:
     (arguments,) = COMMAND.findall((ROOT / "README.md").read_text(encoding="utf-8"))
     with tempfile.TemporaryDirectory() as results:
         command = [sys.executable, "-m", "harness", *shlex.split(arguments), "--results", results]
-        done = subprocess.run(command, capture_output=True, text=True, check=False)
+        done = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=False)
         if done.returncode != 1:
             sys.exit(f"The run did not fail:\n{done.stdout}{done.stderr}")
         shrink = [*command[:3], "shrink", f"{results}/latest", "--results", results]

@@ -378,7 +378,8 @@ def save_files(page: str, folder: Path) -> None:
     for package in ("shop", "extensions"):  # for commands that are run in the source tree
         shutil.copytree(ROOT / "tests" / package, folder / "tests" / package)
     (folder / "tests" / "__init__.py").touch()
-    shutil.copytree(ROOT / "examples", folder / "examples")
+    for path in ("examples", "docs/plans"):
+        shutil.copytree(ROOT / path, folder / path)
     (folder / "node_modules").symlink_to(ROOT / "node_modules")
 
 
