@@ -34,10 +34,19 @@ from harness.history.event_types.elections import (
     FailoverTiming,
     Obstacle,
 )
-from harness.history.event_types.global_invariants import InvariantsObserved
+from harness.history.event_types.global_invariants import InvariantsObserved, ReplicationObserved
 from harness.history.event_types.reloads import FileReloaded
 from harness.history.event_types.replication_polls import ReplicationReply
-from harness.history.events import Digests, EventPayload, LogEntry, NodeRole, SnapshotRestored
+from harness.history.events import (
+    Digests,
+    EventPayload,
+    LogEntry,
+    NodeRole,
+    RoutesSeen,
+    SlotsSeen,
+    SnapshotRestored,
+    StalePrimaryProbes,
+)
 from harness.history.record import Promise, TargetInfo
 from harness.history.schema.deployment import ProcessState
 from harness.history.server_logs.crash_reports import find_crashes
@@ -688,6 +697,22 @@ class Probes:
         if "watch_clocks" in missing and isinstance(self.run.env, CanStart):
             missing.remove("watch_clocks")
         return missing
+
+    def possible_events(self) -> set[type]:
+        """Return the optional kinds of event that these probes may record; nothing has started.
+
+        A gate is refused if its check needs another kind. By default, each method that a subclass
+        overrides may record its events.
+        """
+        by_method: dict[str, set[type]] = {
+            "check_routes": {SlotsSeen, RoutesSeen},
+            "record_takeovers": {StalePrimaryProbes},
+            "audit": {ReplicationObserved},
+            "observed_invariants": {InvariantsObserved},
+            "reload_files": {FileReloaded} if self.run.env.simulated else set(),
+        }
+        own = (name for name in by_method if getattr(type(self), name) is not getattr(Probes, name))
+        return {kind for name in own for kind in by_method[name]}
 
     async def memory_limit(self, node: str) -> MemoryLimit | None:
         """Return the memory that an existing server has left; None if it reports no limit. Called

@@ -15,8 +15,8 @@ from harness.cli import run
 from harness.errors import UsageError
 from harness.inputs.deployment_options import Place
 from harness.running.building.assembly import assemble
-from harness.running.building.named_checks import refuse_untestable
 from harness.running.resolution.resolving import follows_limits, resolve
+from harness.running.untestable import refuse_untestable
 from harness.spec import Spec
 
 # Building the parts of a run in any other environment may contact its machines.

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping, Set
+from typing import Final
 
 from harness.account.attempts import (
     PipelinesRequests,
@@ -39,7 +40,6 @@ from harness.checkers.scope import (
 )
 from harness.checkers.verdict import Checker
 from harness.checkers.written_steps import misdirected_steps
-from harness.history.event_types.reloads import FileReloaded
 from harness.history.events import ReplicasCompared
 from harness.history.record import ResolvedSpec, RunRecord
 from harness.history.recorded import Recorded
@@ -47,9 +47,21 @@ from harness.history.results import Scope
 from harness.inputs.description import REPLICA_PROMISES
 from harness.judging.not_recorded import replace_unsupported
 from harness.judging.requirements import under_write_concern
-from harness.spec import ALL
+from harness.spec import ALL, Spec
 from harness.violations.checks import CHECKS
 from harness.workloads.base import Scripted, Workload
+
+EXPIRY_CHECKS: Final = ("ttl", "exclusive")
+# The features that only a run's history shows. `running.untestable` predicts each of them.
+CONFIRMED_EVERYWHERE: Final = "confirmed-everywhere"
+CONSUMER_GROUPS: Final = "consumer-groups"
+EXPIRY_UNDER_CLOCK_FAULTS: Final = "expiry-under-clock-faults"
+EXPLAINED_SILENCE: Final = "explained-silence"
+
+
+def select_common_checks(conditions: Set[str]) -> set[str]:
+    """Return the ids of the checks that the names of a run's events and features select."""
+    return {name for name, each in CHECKS.items() if not conditions.isdisjoint(each.when)}
 
 
 def common_checkers(
@@ -62,33 +74,30 @@ def common_checkers(
     """Return the checkers that a run has besides its workload's `own`."""
     promises = (record.asked.promises or ()) if record.asked else ()
     replicas_converge = any(name in promises for name in REPLICA_PROMISES)
-    return (
-        _true_time_checker(own, recorded)
+    candidates = (
+        _true_time_checker(own)
         | sampled_read_checkers(recorded, promised=replicas_converge)
         | _generic_checkers(workload, recorded, record, scope)
-        | _reload_checker(own, recorded)
+        | ({} if RELOAD_CHECK in own else {RELOAD_CHECK: ReloadedFiles()})
     )
+    features = features_of_run(own, workload, recorded, record)
+    conditions = {name for name, has in features.items() if has}
+    conditions |= {getattr(event.what, "NAME", "") for event in recorded.events}
+    selected = select_common_checks(conditions)
+    return {
+        name: checker
+        for name, checker in candidates.items()
+        if name in selected and _can_check(checker, recorded)
+    }
 
 
-def _reload_checker(own: Mapping[str, Checker], recorded: Recorded) -> dict[str, Checker]:
-    """Return the check of reloaded files, unless the workload has a check with that id."""
-    applies = RELOAD_CHECK not in own and recorded.events.of(FileReloaded)
-    return {RELOAD_CHECK: ReloadedFiles()} if applies else {}
-
-
-def _true_time_checker(
-    workload_checkers: Mapping[str, Checker], recorded: Recorded
-) -> dict[str, Checker]:
-    """Return the check `true-time` if the workload uses expiry and faults changed clocks.
+def _true_time_checker(workload_checkers: Mapping[str, Checker]) -> dict[str, Checker]:
+    """Return the check `true-time` if the workload uses expiry.
 
     It repeats the expiry check without allowing for the clock faults; see `clock_exemptions`.
     """
-    checker = workload_checkers.get("ttl") or workload_checkers.get("exclusive")
-    return (
-        {"true-time": WithoutClockTolerance(checker)}
-        if checker and has_clock_faults(recorded)
-        else {}
-    )
+    checker = next(filter(None, map(workload_checkers.get, EXPIRY_CHECKS)), None)
+    return {"true-time": WithoutClockTolerance(checker)} if checker else {}
 
 
 def _generic_checkers(
@@ -119,7 +128,7 @@ def _generic_checkers(
     )
     outages_of = None if spec.is_recorded else availability.write_outages
     recovers = Recovers(spec.max_recovery_s, write_test(workload), workload.reads, outages_of)
-    candidates: dict[str, Checker] = {
+    return {
         "invariants": Invariants(),
         "global-invariants": GlobalInvariants(workload),
         "replies": WellFormedReplies(),
@@ -162,31 +171,48 @@ def _generic_checkers(
         ),
         "application": ExitCode(spec.repeat_s),
     }
-    present = {name for name, has in features_of_run(workload, recorded, record).items() if has}
-    present |= {getattr(event.what, "NAME", "") for event in recorded.events}
-    return {
-        name: checker
-        for name, checker in candidates.items()
-        if not CHECKS[name].when or present.intersection(CHECKS[name].when)
-        if _can_check(checker, recorded)
-    }
 
 
-def features_of_run(workload: Workload, recorded: Recorded, record: RunRecord) -> dict[str, bool]:
+def features_of_run(
+    own: Collection[str], workload: Workload, recorded: Recorded, record: RunRecord
+) -> dict[str, bool]:
     """Return whether a run has each feature that `CheckDefinition.when` can name besides events."""
     resolved = record.asked or ResolvedSpec()
     examples = recorded.table.examples()
+    checks_expiry = any(name in own for name in EXPIRY_CHECKS)
+    return features_of_spec(
+        record.spec,
+        workload,
+        record.faults,
+        fails_over=bool(resolved.fails_over),
+        reports_invariants=bool(resolved.invariants),
+    ) | {
+        CONFIRMED_EVERYWHERE: any(p.done and p.done.everywhere for p in examples),
+        CONSUMER_GROUPS: any(e.what.groups for e in recorded.events.of(ReplicasCompared)),
+        EXPIRY_UNDER_CLOCK_FAULTS: checks_expiry and has_clock_faults(recorded),
+        EXPLAINED_SILENCE: Responsive.applies_to(recorded),
+    }
+
+
+def features_of_spec(
+    spec: Spec,
+    workload: Workload,
+    faults: Collection[str],
+    *,
+    fails_over: bool,
+    reports_invariants: bool,
+) -> dict[str, bool]:
+    """Return the part of `features_of_run` that is known before a run starts."""
     # A provider promotes on its own schedule, which `recovers` limits.
-    only_requests = record.faults and set(record.faults) <= set(record.spec.requested_failovers)
+    only_requests = faults and set(faults) <= set(spec.requested_failovers)
     return {
-        "automatic-failover": bool(resolved.fails_over) and not only_requests,
-        "confirmed-everywhere": any(p.done and p.done.everywhere for p in examples),
-        "consumer-groups": any(e.what.groups for e in recorded.events.of(ReplicasCompared)),
-        "generated-operations": not record.spec.is_recorded,
-        "planned-faults": bool(record.faults),
-        "reports-invariants": bool(resolved.invariants),
+        "automatic-failover": fails_over and not only_requests,
+        "every-run": True,
+        "generated-operations": not spec.is_recorded,
+        "planned-faults": bool(faults),
+        "reports-invariants": reports_invariants,
         "unscripted": not isinstance(workload, Scripted),
-        "with-application": record.spec.application is not None,
+        "with-application": spec.application is not None,
     }
 
 

@@ -131,11 +131,17 @@ def _required_wait_s(run: RunContext) -> float:
     return max(run.spec.max_recovery_s or 0, outage_s + OBSERVATION_MARGIN_S if outage_s else 0)
 
 
-async def watch_redundancy(run: RunContext) -> None:
-    """Count the replicas from now on, if a provider will replace one of them."""
+def watches_redundancy(run: RunContext) -> bool:
+    """Return whether a provider will replace one of the replicas, and the target can count them."""
     is_requested = any(fault.traits.requested for fault in run.faults)
     is_attached = not isinstance(run.env, CanStart)
-    if is_requested and is_attached and isinstance(run.target, CountsReplicas):
+    return is_requested and is_attached and isinstance(run.target, CountsReplicas)
+
+
+async def watch_redundancy(run: RunContext) -> None:
+    """Count the replicas from now on, if a provider will replace one of them."""
+    if watches_redundancy(run):
+        assert isinstance(run.target, CountsReplicas)
         run.redundancy = RedundancyWatch(run.target, run.env.now)
         run.undo.push_async_callback(run.redundancy.stop)
         await run.redundancy.start()

@@ -393,6 +393,13 @@ class ReplicatedDatabase(RedisDatabase):
     def replication_replies(self) -> list[ReplicationReply]:
         return self._replication_replies
 
+    @property
+    def may_be_cluster(self) -> bool:
+        return False
+
+    def observed_events(self) -> set[type]:
+        return set() if self._observer is None else {ReplicationObserved}
+
     async def observed_replication(
         self, since_begin: Callable[[int], int]
     ) -> Sequence[ReplicationObserved]:

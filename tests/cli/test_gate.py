@@ -55,8 +55,8 @@ def in_own_folder(tmp_path, monkeypatch):
         ("--gate linearizable --expect invalid", 0, "valid"),
         ("--gate acknowledged,crashes --max-p99 0.001ms", 1, "invalid"),
         ("--gate acknowledged --require-ok 100000", 2, "unknown"),
-        ("--gate acknowledged --gate set", 2, "valid"),
-        ("--gate set --allow-unknown", 0, "valid"),
+        ("--workload list-append --gate acknowledged --gate retained", 2, "valid"),
+        ("--workload list-append --gate retained --allow-unknown", 0, "valid"),
     ],
 )
 def test_a_request_changes_the_verdict_and_a_gate_only_the_exit_code(

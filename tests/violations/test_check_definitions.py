@@ -83,7 +83,7 @@ def test_definitions_name_only_what_exists():
     classes = re.findall(r"^class (\w+)", source, re.MULTILINE)
     events = re.findall(r'NAME: ClassVar\[str\] = "(.+?)"', source)
     record = SimpleNamespace(asked=None, spec=Spec(), faults=[])
-    conditions = {*events, *features_of_run(None, timeline(), record)}
+    conditions = {*events, *features_of_run((), None, timeline(), record)}
     for check in CHECKS.values():
         assert set(check.when) <= conditions, check.id
         assert set(check.observes) <= OBSERVATIONS, check.id

@@ -40,13 +40,11 @@ def sampled_reads(recorded: Recorded) -> list[SampledRead]:
 
 
 def sampled_read_checkers(recorded: Recorded, *, promised: bool) -> dict[str, Checker]:
-    """Return the checks of the sampled reads by id; none if the run has no such reads.
+    """Return the checks of the sampled reads by id.
 
     Args:
         promised: Whether the target guarantees that its replicas follow the primary.
     """
-    if not recorded.events.of(ReplicasSampled):
-        return {}
     nodes = sorted({read.node for read in sampled_reads(recorded) if read.final})
     return {
         # No kind of replication, however weak, allows a value that nobody wrote.

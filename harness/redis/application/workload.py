@@ -62,6 +62,7 @@ class Application(UsesCommands):
     """Checks that an application receives linearizable replies and loses no acknowledged write."""
 
     name = "application"
+    history_features = frozenset({"consumer-groups"})
     principal: Mapping[str, str] = {
         "kept-writes": "Durability",
         "linearizable": "Database replies",

@@ -49,6 +49,7 @@ class RedisSessions(Sessions, UsesCommands):
     forms: Mapping[str, Form] = FORMS
     least_timeout_s = MIN_TIMEOUT_S
     append_action = "RPUSH"
+    history_features = frozenset({"confirmed-everywhere"})
     required_commands = "RPUSH LRANGE"
     optional_commands = {**OPTIONAL_COMMANDS, "writes that all replicas acknowledged": "WAIT ROLE"}
     commands_by_kind = VARIANT_COMMANDS

@@ -101,6 +101,7 @@ class Blocking(UsesCommands):
     """
 
     name = "blocking"
+    history_features = frozenset({"consumer-groups"})
     needs_known_bugs = True  # its clients block in XREADGROUP
     principal: Mapping[str, str] = {
         "wakeups": "Wake-ups of waiting clients",

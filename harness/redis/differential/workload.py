@@ -59,6 +59,7 @@ class Differential(UsesCommands):
     """
 
     name = "differential"
+    history_features = frozenset({"consumer-groups"})
     needs_known_bugs = True  # its own checks tell known differences from new bugs
     principal: Mapping[str, str] = {
         "replication": "Replication",

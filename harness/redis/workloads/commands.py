@@ -225,6 +225,7 @@ class CommandsWorkload(KeyedWorkload, UsesCommands):
     """Checks that all replies are linearizable with respect to one server of the same version."""
 
     name = "commands"
+    history_features = frozenset({"consumer-groups"})
     principal: Mapping[str, str] = {"linearizable": "Commands", "availability": "Availability"}
     reads = frozenset({"read"})
     blind = frozenset(OPERATION_KINDS)

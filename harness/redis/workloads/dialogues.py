@@ -95,6 +95,7 @@ class Dialogues(UsesCommands):
     """
 
     name = "dialogues"
+    history_features = frozenset({"consumer-groups"})
     needs_known_bugs = True  # its scenarios read and claim entries of consumer groups
     principal: Mapping[str, str] = {
         "dialogues": "Single-server behavior",

@@ -161,6 +161,7 @@ class Stream(RedisQueue):
     """
 
     name = "stream"
+    history_features = frozenset({"consumer-groups"})
     principal: Mapping[str, str] = {
         "queue": "Delivery once and in order",
         "deliveries": "Pending entries",

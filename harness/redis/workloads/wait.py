@@ -112,6 +112,7 @@ class Wait(KeyedWorkload, UsesCommands):
     """
 
     name = "wait"
+    history_features = frozenset({"confirmed-everywhere"})
     principal: Mapping[str, str] = {
         "linearizable": "SET, WAIT and GET",
         "waited": "Durability after a successful WAIT",

@@ -39,16 +39,6 @@ def survives_node_loss(parts: RunParts) -> bool:
     return has_spare and not promotes_only_on_request(parts.spec, parts.system)
 
 
-def refuse_untestable(parts: RunParts) -> None:
-    """Raise `UsageError` for an option that the run can never test."""
-    spec = parts.spec
-    for name in spec.gate:
-        if name in CHECKS and (reason := CHECKS[name].why_never_fails(spec)):
-            raise UsageError(f"--gate {name} can never fail, because {reason}")
-    refuse_unchecked_model(parts)
-    refuse_missing_faults(parts)
-
-
 def refuse_missing_faults(parts: RunParts) -> None:
     """Raise `UsageError` for an option whose occasion the run's faults cannot cause."""
     spec = parts.spec
@@ -87,8 +77,6 @@ def _missing_fault(option: str, occasion: str, parts: RunParts) -> str:
     if needs_failover and not isinstance(parts.env, CanStart):
         return ""  # the owner of running servers may cause it
     elects = len(parts.env.nodes) > 1 and not promotes_only_on_request(parts.spec, parts.system)
-    if occasion == "automatic failover" and not elects:
-        return "this database never fails over by itself; choose a target that does"
     example = "kill" if allows_restart or elects or not needs_failover else "partition,failover"
     if not parts.faults:
         return f"the run has no faults; add one, as with --nemesis {example}"

@@ -39,6 +39,12 @@ UNANSWERED_ROUNDS: Final = 4
 BATCH_BYTES: Final = LINE_BYTES_MAX - 256  # leaves room for the other fields of an event
 
 
+def samples_replicas(run: RunContext) -> bool:
+    """Return whether the run's workload asks for reads of replicas, and the run may have any."""
+    has_replicas = not run.target.leaderless and len(run.env.nodes) > 1
+    return has_replicas and isinstance(run.workload, SamplesReplicas)
+
+
 class ReplicaReader:
     """Reads replicas for a workload that asks for it; see `SamplesReplicas`."""
 
@@ -51,11 +57,11 @@ class ReplicaReader:
     async def sampling(self) -> AsyncIterator[None]:
         """Read the replicas in the background until the context exits."""
         run, workload = self._run, self._run.workload
-        nodes = run.env.nodes
-        if run.target.leaderless or len(nodes) < 2 or not isinstance(workload, SamplesReplicas):
+        if not samples_replicas(run):
             yield
             return
-        tasks = [asyncio.create_task(self._sample(node, workload)) for node in nodes]
+        assert isinstance(workload, SamplesReplicas)
+        tasks = [asyncio.create_task(self._sample(node, workload)) for node in run.env.nodes]
         try:
             yield
         finally:

@@ -8,7 +8,7 @@ from harness.campaigns.hunt.generator import SpecGenerator
 from harness.campaigns.outcome import run_one
 from harness.errors import UsageError
 from harness.running.building.assembly import assemble
-from harness.running.building.named_checks import refuse_untestable
+from harness.running.untestable import refuse_untestable
 from harness.spec import APPLICATION, Spec
 from tests.support.health_runs import HealthRun, table
 
@@ -32,7 +32,7 @@ LOSS = {"workload": "set", "max_loss_s": 1}
         failover=(
             {"gate": ("fails-over",), "target": "redis", "nemesis": "kill"},
             {"target": "sentinel"},
-            "never fails over by itself",
+            "does not have that check; it applies to targets that fail over",
         ),
         consistency=(
             {"workload": "messages", "consistency": "linearizable"},

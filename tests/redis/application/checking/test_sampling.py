@@ -332,7 +332,8 @@ def test_no_generic_check_of_an_application_needs_every_operation(tmp_path):
     recorded, scope = run.recorded, scope_of_run(run)
     selected = common_checkers(workload.claims(), workload, recorded, recorded.record, scope)
     # Only a workload that generates its operations has these features.
-    impossible = {"generated-operations", "confirmed-everywhere"}
+    impossible = {"generated-operations", "confirmed-everywhere", "replica-samples"}
+    impossible |= {"expiry-under-clock-faults", "file-reloaded"}
     conditional = [name for name, each in CHECKS.items() if set(each.when) - impossible]
     assert "availability" in selected
     assert [name for name in (*selected, *conditional) if "everything" in CHECKS[name].sample] == []
