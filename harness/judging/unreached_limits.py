@@ -1,7 +1,8 @@
 """Marks --max-loss and --max-unavailable as not tested if the run's own schedule kept them.
 
 An outage that ends when the harness heals its fault, or a loss that reaches back to the harness's
-previous restart, measures the schedule and not the database.
+previous restart, measures the schedule and not the database. So does an outage that exceeds its
+limit only because the harness kept the only server down.
 """
 
 from __future__ import annotations
@@ -19,7 +20,9 @@ from harness.account.lost_writes import known_lost_writes
 from harness.account.outages import MIN_OUTAGE_NS, RESOLUTION_NS, Outage
 from harness.account.primaries import Primaries, primary_at
 from harness.account.service import POLL_DELAY_NS, reconnects_at_once
+from harness.account.write_outages import WriteOutages
 from harness.checkers.health.availability import Availability
+from harness.checkers.health.outage_limit import imposed_downtime
 from harness.checkers.verdict import Checker, Verdict
 from harness.history.fault_timeline import FaultSpan
 from harness.history.limit_durations import MARGIN, LimitDurations, longest_cycle_s
@@ -60,8 +63,10 @@ def with_unreached_limits(
     availability = checkers.get("availability")
     has_passed = "availability" in checks and checks["availability"].valid is True
     if spec.max_unavailable_s and has_passed and isinstance(availability, Availability):
-        outages = [each for _, each in availability.write_outages(recorded).of_database()]
-        unreached["availability"] = _of_downtime(spec.max_unavailable_s, outages, recorded, record)
+        limit_s, writes = spec.max_unavailable_s, availability.write_outages(recorded)
+        outages = [each for _, each in writes.of_database()]
+        imposed = _of_imposed_downtime(limit_s, writes, recorded, record)
+        unreached["availability"] = imposed or _of_downtime(limit_s, outages, recorded, record)
     name = check_limited_by("max_loss_s", spec)
     if spec.max_loss_s and name in checks and checks[name].valid is True:
         own = checks[name].unreached_limit
@@ -103,6 +108,24 @@ def needs_failover(fault: FaultSpan, record: RunRecord) -> bool:
 
 def _duration(fault: FaultSpan) -> int:
     return (fault.healing or fault.injected) - fault.injected
+
+
+def _of_imposed_downtime(
+    limit_s: float, writes: WriteOutages, recorded: Recorded, record: RunRecord
+) -> UnreachedLimit | None:
+    """Return the limit as not tested if it passed only because `imposed_downtime` is excluded."""
+    lengths = [(each, max(each.proven, each.possible or 0)) for _, each in writes.of_database()]
+    lengths += [(each, each.proven) for _, each in writes.of_clients()]
+    too_long = (each for each, length in lengths if length > round(limit_s * 1e9))
+    if not (imposed_ns := max((imposed_downtime(e, recorded) for e in too_long), default=0)):
+        return None
+    recovery_s = record.spec.max_recovery_s or limit_s
+    return UnreachedLimit(
+        option="--max-unavailable",
+        why=f"the harness itself kept the only server down for {imposed_ns / 1e9:.3f} s",
+        remedy=f"choose that time with --hold, or pass --max-recovery {recovery_s:g}s instead",
+        changes={"max_unavailable_s": None, "max_recovery_s": recovery_s},
+    )
 
 
 def _of_downtime(

@@ -8,6 +8,7 @@ from harness.checkers.health.availability import Availability
 from harness.history.record import PlannedFault
 from harness.history.results import Verdict
 from harness.judging.unreached_limits import _lost_in, with_unreached_limits
+from harness.report.advice import next_step
 from harness.report.run_summary import summarize
 from harness.running.resolution.resolving import workload_of
 from harness.spec import APPLICATION
@@ -121,19 +122,38 @@ def test_an_exceeded_limit_was_tested():
     assert (results.claims["availability"].valid, results.unreached_limits) == (False, [])
 
 
+@pytest.mark.parametrize("kind", ["kill", "pause"])
 @pytest.mark.parametrize(
-    ("options", "outage_until", "valid"),
+    ("options", "healed", "outage", "valid"),
     **table(
-        a_quick_restart=({}, 6100, True),
-        a_slow_restart=({}, 16_500, False),
-        a_long_wait_and_a_timely_restart=({}, 15_500, False),
-        the_user_chose_the_wait=({"hold_s": 5}, 15_500, False),
+        a_quick_restart=({}, 6000, (1000, 6100), True),
+        a_slow_restart=({}, 6000, (1000, 16_500), False),
+        a_long_wait_and_a_timely_restart=({}, 6000, (1000, 15_500), UNKNOWN),
+        the_wait_alone_is_too_long=({}, 12_000, (1000, 12_100), UNKNOWN),
+        the_wait_is_nearly_too_long=({}, 10_900, (1000, 11_000), UNKNOWN),
+        writes_were_refused_before_and_after=({}, 2000, (200, 11_600), False),
+        the_user_chose_the_wait=({"hold_s": 5}, 6000, (1000, 15_500), False),
+        the_user_wrote_the_plan=({"nemesis": "none", "plan": "p"}, 6000, (1000, 15_500), False),
+        a_program_passed_the_plan=({"nemesis": "none"}, 6000, (1000, 15_500), False),
+        a_replica_could_take_over=({"nodes": ["n1", "n2"]}, 6000, (1000, 15_500), False),
     ),
 )
-def test_the_limit_of_a_single_server_covers_the_whole_outage(options, outage_until, valid):
-    options = {"nemesis": "kill", "nodes": ["n1"], **options}
-    run = run_with_outage([("kill", 1000, 6000, N1)], (1000, outage_until), **options)
-    assert run.finish().judge().claims["availability"].valid is valid
+def test_our_schedule_is_no_outage_of_a_single_server(kind, options, healed, outage, valid):
+    options = {"nemesis": kind, "nodes": ["n1"], **options}
+    run = run_with_outage([(kind, 1000, healed, N1)], outage, **options)
+    check = run.finish().judge().claims["availability"]
+    assert check.valid == valid, check.why
+    assert check.why.startswith("not tested: the harness itself kept") is (valid == UNKNOWN)
+
+
+@pytest.mark.parametrize("gate", [(), ("availability",)])
+def test_the_next_step_of_a_single_server_limits_its_recovery(gate):
+    options = {"nemesis": "kill", "nodes": ["n1"], "gate": gate}
+    run = run_with_outage([("kill", 1000, 12_000, N1)], (1000, 12_100), **options)
+    command = next_step(run.record, run.finish().judge()).command
+    assert "--max-recovery 10" in command
+    assert "--max-unavailable" not in command
+    assert ("--gate recovers" in command) is bool(gate)
 
 
 def test_a_victim_that_the_user_chose_tests_the_limit():

@@ -6,6 +6,8 @@ from collections.abc import Sequence
 from typing import Any
 
 from harness.account.attempts import Attempts
+from harness.account.faults import Faults
+from harness.account.intervals import Window
 from harness.account.outages import MIN_OUTAGE_NS, Outage
 from harness.account.shards import Shards
 from harness.account.write_outages import WriteOutages
@@ -14,6 +16,7 @@ from harness.checkers.health.stalls import Stalls
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.recorded import Recorded
 from harness.history.schema.reasons import Reason
+from harness.spec import NONE
 
 NO_OUTAGE = "no write outage was observed"
 
@@ -21,7 +24,11 @@ NO_OUTAGE = "no write outage was observed"
 def check_limit(
     writes: WriteOutages, limit_s: float, recorded: Recorded, *, steady: bool
 ) -> Verdict:
-    """Return invalid if an outage provably exceeded the limit, and valid if none can have."""
+    """Return invalid if an outage provably exceeded the limit, and valid if none can have.
+
+    `imposed_downtime` does not count. If only that downtime exceeded the limit, `unreached_limits`
+    marks the valid result as not tested.
+    """
     limit_ns = round(limit_s * 1e9)
     allowed = f"the {limit_s:g} s that --max-unavailable allows"
     why, evidence = describe_longest(writes, limit_ns) or NO_OUTAGE, _observed_lengths(writes)
@@ -31,13 +38,16 @@ def check_limit(
     def unknown(clause: str, reason: Reason = Reason.INSUFFICIENT_EVIDENCE) -> Verdict:
         return Verdict(valid=UNKNOWN, why=f"{why}; {clause}", evidence=evidence, reasons=(reason,))
 
-    if too_long := [each for each in (*outages, *of_clients) if each.proven > limit_ns]:
+    def excess_ns(outage: Outage, length: int | None) -> int:
+        return (length or 0) - imposed_downtime(outage, recorded) - limit_ns
+
+    if too_long := [each for each in (*outages, *of_clients) if excess_ns(each, each.proven) > 0]:
         longest = max(too_long, key=lambda each: each.observed)
         if longest in writes.overall:
             evidence["longest_outage_at_s"] = round(longest.since / 1e9, 3)
         failed = Verdict(valid=False, why=f"{why}, more than {allowed}", evidence=evidence)
         stalls = Stalls(recorded)
-        excused = (stalls.excuse(failed, *e.window, e.proven - limit_ns) for e in too_long)
+        excused = (stalls.excuse(failed, *e.window, excess_ns(e, e.proven)) for e in too_long)
         # One outage that the stalls cannot explain is proof.
         return min(excused, key=lambda each: each.valid is not False)
     if not writes.attempts:
@@ -50,8 +60,7 @@ def check_limit(
             f"stopped, so it may exceed {allowed}: {advice}",
             Reason.NOT_RECOVERED,
         )
-    possible_ns = max((each.possible or 0 for each in outages), default=0)
-    if possible_ns > limit_ns:
+    if any(excess_ns(each, each.possible) > 0 for each in outages):
         advice = "increase --rate or decrease --timeout" if steady else "write or retry more often"
         return unknown(f"nothing shows whether it exceeded {allowed}: {advice}")
     if "" in writes.attempts and Shards.of(recorded).is_truncated:
@@ -59,12 +68,33 @@ def check_limit(
             "the verdict on --max-unavailable is unknown, because the cluster's slots are "
             "split into too many ranges to measure the outages of each shard separately"
         )
-    if any((each.at_most or 0) > limit_ns for each in outages):
+    possible_ns = max((each.possible or 0 for each in outages), default=0)
+    if possible_ns <= limit_ns < max((each.at_most or 0 for each in outages), default=0):
         why += (
             f", and at most {possible_ns / 1e9:.3f} s without the time in which the database "
             "worked or the clients were idle"
         )
     return Verdict(valid=True, why=why, evidence=evidence)
+
+
+def imposed_downtime(outage: Outage, recorded: Recorded) -> int:
+    """Return for how long a generated schedule kept the only server down in an outage, in ns."""
+    # A proven outage may have begun before the first failed write.
+    since = min(outage.since, outage.until - outage.proven)
+    periods = recorded.derived(_imposed_periods)
+    return sum(end - start for start, end in periods if start < outage.until and since < end)
+
+
+def _imposed_periods(recorded: Recorded) -> list[Window]:
+    """Return when the only server waited for a healing whose time the user did not choose."""
+    record = recorded.record
+    if record is None or len(record.nodes) != 1:
+        return []
+    spec = record.spec
+    is_generated = spec.nemesis != NONE and spec.plan is None and not spec.is_background
+    if not is_generated or spec.hold_s is not None:
+        return []
+    return Faults.of(recorded).certainly_stopped(record.nodes[0])
 
 
 def _observed_lengths(writes: WriteOutages) -> dict[str, Any]:
