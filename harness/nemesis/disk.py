@@ -222,11 +222,17 @@ class DiskError(Definition):
     def failing_call(self, arguments: Arguments) -> DiskCall:
         return self.call
 
+    def may_exit(self, system: System[Any, Database]) -> bool:
+        """Return whether the check `crashes` accepts an exit; otherwise, it is unknown."""
+        target = system.target
+        guarantee = target.promise_under(self.name, self.traits.known_to_disturb)
+        return guarantee is not None or target.options.description is not None
+
     async def inject(
         self, system: System[CanFailDisks, Database], arguments: Arguments
     ) -> FailingDisk:
         process = _resolve_disk_victim(arguments["victim"], system)
-        failing = FailingDisk(system, process, self.failing_call(arguments))
+        failing = FailingDisk(system, process, self.failing_call(arguments), self.may_exit(system))
         async with rolled_back_on_failure(failing):
             await failing.begin(0.0)
         return failing
@@ -379,7 +385,7 @@ class UnreadableDisk(DiskError):
     ) -> FailingDisk:
         assert isinstance(system.env, CanKill)
         process = _resolve_disk_victim(arguments["victim"], system)
-        failing = FailingDisk(system, process, self.call)
+        failing = FailingDisk(system, process, self.call, self.may_exit(system))
         failing.did["percent"] = arguments["percent"]
         async with rolled_back_on_failure(failing):
             await system.env.kill(process)
@@ -394,12 +400,13 @@ class FailingDisk:
     """A process whose disk returns errors."""
 
     def __init__(
-        self, system: System[CanFailDisks, Database], process: str, call: DiskCall
+        self, system: System[CanFailDisks, Database], process: str, call: DiskCall, may_exit: bool
     ) -> None:
         self.did: dict[str, Any] = {"node": process, "fails": call}
         self._system = system
         self._process = process
         self._call = call
+        self._may_exit = may_exit
         self._began = system.env.now()
         self._failed_calls_before = 0
         self._readable_fraction = 0.0
@@ -434,12 +441,29 @@ class FailingDisk:
         failed = await system.env.fail_disk(process, self._call, None) - self._failed_calls_before
         if failed:
             await self._mark_exit_expected()
-        if process not in system.down and await system.env.state(process) == "dead":
-            await system.target.restart(process)
+        await self._restart_if_dead()
+        # A later exit is missing from `gave_up`, so it is excused only if it needs no report.
+        if failed and self._may_exit and await system.env.state(process) == "paused":
+            system.after_healing.append(self._finish_after_pause)
         system.failing.discard(process)
         return Effect(
             failed > 0, {"node": process, "failed_calls": failed, "gave_up": self._exited}
         )
+
+    async def _finish_after_pause(self) -> None:
+        """Give a process that was paused before it could react to its disk error time to exit."""
+        system = self._system
+        if await system.env.state(self._process) == "paused":
+            system.after_healing.append(self._finish_after_pause)
+            return
+        await self._mark_exit_expected()
+        if self._process not in system.failing:  # otherwise, the healing of that fault restarts it
+            await self._restart_if_dead()
+
+    async def _restart_if_dead(self) -> None:
+        system, process = self._system, self._process
+        if process not in system.down and await system.env.state(process) == "dead":
+            await system.target.restart(process)
 
     async def _mark_exit_expected(self) -> None:
         """Mark an exit of the process as expected. Death by a signal remains a crash."""

@@ -171,6 +171,10 @@ class Nemesis:
         effect = await self._injected[number][1].heal()
         # Remove the fault only after it has healed, so that a failed attempt can be retried.
         del self._injected[number]
+        pending, self._system.after_healing = self._system.after_healing, []
+        for finish in pending:
+            with contextlib.suppress(EnvironmentFailed):  # the final recovery restarts processes
+                await finish()
         if healed_at < self._too_short_until.pop(number, healed_at):
             effect = Effect(False, {**effect.measured, HEALED_IMMEDIATELY: True})
         return FaultEnded(

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Awaitable, Callable, Iterable
 from dataclasses import dataclass, field
 from typing import Generic, Protocol, TypeVar
 
@@ -57,6 +57,7 @@ class System(Generic[E_co, T_co]):  # noqa: UP046 (mypy infers no covariance for
         filler_prefix: The prefix of the keys that a fault may add temporarily; None if the run's
             clients or checks would notice such keys.
         injections: The number of injections that have begun, except those that were skipped.
+        after_healing: The rest of earlier healings, which the nemesis calls once after the next.
     """
 
     env: E_co
@@ -79,6 +80,7 @@ class System(Generic[E_co, T_co]):  # noqa: UP046 (mypy infers no covariance for
     filler_prefix: str | None = None
     injections: int = 0
     knows_keys: bool = False
+    after_healing: list[Callable[[], Awaitable[None]]] = field(default_factory=list)
 
     @property
     def helpers(self) -> list[str]:

@@ -302,3 +302,22 @@ def test_clock_freeze_is_skipped_while_the_clock_drifts(tmp_path: Path) -> None:
     freezes = [(at, "clock-freeze", {"victim": "n1", "ms": 500}, at + 1) for at in (1.0, 4.0)]
     faults = run_fault_plan(tmp_path / "run", drift, *freezes, rate=20).recorded.events.faults()
     assert [began.happened for began, _ in faults] == [True, False, True]
+
+
+@pytest.mark.system
+def test_a_pause_may_delay_the_exit_on_a_disk_error_beyond_the_healing(tmp_path: Path) -> None:
+    """The first fault restarts az1, which is then paused between a failed sync and its exit."""
+    checked = simulate(
+        tmp_path,
+        fault("failing-sync", 0.3, 0.6, victim="az1"),
+        fault("failing-sync", 0.65, 1.5, victim="az1"),
+        fault("pause", 0.7, 2.0, victim="az1", busy_seed=66581095),
+        workload="set",
+        rate=50,
+        time_limit_s=3,
+        seed=1,
+    )
+    _, disk, pause = checked.recorded.faults
+    assert (disk.effect["failed_calls"], disk.effect["gave_up"]) == (1, False)
+    assert pause.confirmed
+    assert checked.results.valid is True, checked.results.why
