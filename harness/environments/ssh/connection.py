@@ -135,14 +135,19 @@ class HostConnection:
         except HostKeyRejected as e:
             client.close()
             raise UsageError(f"--hosts {name}: {e}") from e
-        except paramiko.AuthenticationException as e:
+        except paramiko.SSHException as e:
+            if not known_host.is_verified:
+                raise EnvironmentFailed(f"host {name}: {self._failure_reason(e)}") from e
+            reason = _login_failure(client.get_transport(), e)
+            client.close()
             raise UsageError(
-                f"--hosts {name}: SSH authentication failed ({e}); specify user@host, pass "
+                f"--hosts {name}: SSH authentication failed ({reason}); specify user@host, pass "
                 f"--identity, use an SSH agent, or set {PASSWORD}"
             ) from e
-        except paramiko.SSHException as e:
-            raise EnvironmentFailed(f"host {name}: {self._failure_reason(e)}") from e
         except (OSError, EOFError) as e:
+            if known_host.is_verified and isinstance(e, OSError) and e.filename:
+                client.close()
+                raise UsageError(f"cannot read the SSH key {e.filename}: {e.strerror}") from e
             raise EnvironmentFailed(f"cannot reach host {name}: {self._failure_reason(e)}") from e
         transport = client.get_transport()
         transport.set_keepalive(KEEPALIVE_S)
@@ -210,6 +215,21 @@ class HostConnection:
         if self._proxy_command is not None:
             self._proxy_command.close()
         self._threads.shutdown(wait=False, cancel_futures=True)
+
+
+def _login_failure(transport: Any, error: Exception) -> str:
+    """Return why a login failed.
+
+    paramiko parses a key file as each kind of key in turn, and raises only the last error. A parse
+    error therefore hides that the host has rejected the key.
+    """
+    import paramiko
+
+    if isinstance(error, paramiko.AuthenticationException):
+        return str(error)
+    if transport.auth_handler is not None:
+        return "the host rejected the key"
+    return f"no key in the OpenSSH or traditional PEM format was found: {error}"
 
 
 class ScriptFailed(EnvironmentFailed):

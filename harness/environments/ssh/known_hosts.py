@@ -30,9 +30,14 @@ class _Entry(NamedTuple):
 
 
 class KnownHost:
-    """The entries for one host. It is a host key policy for a paramiko client that has no keys."""
+    """The entries for one host. It is a host key policy for a paramiko client that has no keys.
+
+    Attributes:
+        is_verified: Whether the host has presented an accepted key, after which the login begins.
+    """
 
     def __init__(self, text: str, host: str, port: int) -> None:
+        self.is_verified = False
         self._host = host.lower()
         any_port = [*_entries_for(self._host, text)]
         this_port = [*_entries_for(f"[{self._host}]:{port}", text)] if port != 22 else []
@@ -77,6 +82,7 @@ class KnownHost:
             )
         if problem and all(each.key != key.asbytes() for each in self._keys):
             raise HostKeyRejected(f"the SSH host {problem}")
+        self.is_verified = True
 
     def _reject_revoked(self, *keys: bytes) -> None:
         if self._revoked.intersection(keys):
