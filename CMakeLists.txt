@@ -69,7 +69,10 @@ if(CMAKE_SYSTEM_NAME STREQUAL "Linux" AND CMAKE_SIZEOF_VOID_P EQUAL 8)
   add_library(harness-preload MODULE harness/native/preload/start.c harness/native/preload/clocks.c
     harness/native/preload/files.c harness/native/preload/names.c ${DISK_SOURCES}
     harness/native/preload/descriptors.c harness/native/preload/streams.c
-    harness/native/preload/direct.c harness/native/preload/processes.c)
+    harness/native/preload/direct.c harness/native/preload/processes.c
+    harness/native/preload/signals.c harness/native/preload/waits.c
+    harness/native/preload/timed_calls.c harness/native/preload/conditions.c
+    harness/native/preload/timers.c harness/native/preload/time_syscalls.c)
   target_compile_options(harness-preload PRIVATE -std=gnu11 -fvisibility=hidden -fno-stack-protector
     -D_GNU_SOURCE -U_FORTIFY_SOURCE -fno-builtin)
   target_link_options(harness-preload PRIVATE -nostdlib -Wl,-Bsymbolic-functions)

@@ -908,6 +908,10 @@ class CanDisconnect(Environment, Protocol):
     async def connected(self, process: str) -> bool: ...
 
 
+# The drift of a frozen clock. It is not -1,000,000, because a simulated clock must keep advancing.
+FROZEN_PPM: Final = -999_999
+
+
 @runtime_checkable
 class CanSkewClocks(Environment, Protocol):
     async def drift_clock(self, node: str, ppm: int) -> None:

@@ -19,7 +19,13 @@ from msgspec.structs import replace
 
 from harness.environments.nodes import CLIENT, port_number
 from harness.environments.processes import count_lines, tail
-from harness.environments.protocol import EnvironmentOptions, Exit, LostPower, ProcessSpec
+from harness.environments.protocol import (
+    FROZEN_PPM,
+    EnvironmentOptions,
+    Exit,
+    LostPower,
+    ProcessSpec,
+)
 from harness.environments.simulated_disks import SimulatedDisks
 from harness.environments.simulated_machines import SimulatedMachines
 from harness.environments.simulated_server_links import TIMING_OPTIONS, ServerLinks, parse_timings
@@ -84,6 +90,7 @@ class SimulatedServers(SimulatedMachines, SimulatedDisks):
         self._hashes: dict[str, str] = {}
         self._servers: dict[str, SimulatedServer] = {}  # those that are alive
         self._shutting_down: set[str] = set()  # the processes that were asked to exit
+        self._frozen: set[str] = set()  # the processes that were paused together with their clocks
         self._cpu = SharedCpu()
         self.world.on_exit = self._record_exit
         # A real server writes its own log, so the world logs only the simulator's own errors.
@@ -181,11 +188,25 @@ class SimulatedServers(SimulatedMachines, SimulatedDisks):
             self._shutting_down.add(process)
             server.send_signal(signal.SIGTERM)
 
+    async def pause(self, process: str) -> None:
+        if self._machine_of(process).clock.drift_ppm == FROZEN_PPM:
+            self._frozen.add(process)
+        else:
+            self._frozen.discard(process)
+        await super().pause(process)
+
     async def resume(self, process: str) -> None:
         server = self._servers.get(process)
-        if server is not None and server.process.state == "paused":
+        # A process on a frozen machine was not stopped by a signal, so no call fails with EINTR.
+        if server is not None and server.process.state == "paused" and process not in self._frozen:
             server.send_signal(signal.SIGCONT)
         await super().resume(process)
+
+    async def jump_clock(self, node: str, ns: int) -> None:
+        await super().jump_clock(node, ns)
+        for server in self._servers.values():
+            if server.process.machine is self._machine_of(node):
+                server.notice_clock_jump()
 
     def expect_exit(self, process: str, *, expected: bool) -> None:
         if expected:

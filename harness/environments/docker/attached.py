@@ -164,6 +164,7 @@ class AttachedContainers(ContainerEnvironment):
             # Make the LD_PRELOAD library start a new journal of file operations, because other
             # programs may have written to the data directory.
             await self.machine(node).send_command("begin")
+            await self._prepare_clocks(self.machine(node))
         for node in self.processes:
             await self.link(node)
             await self._refresh_location(node)

@@ -184,6 +184,12 @@ class Preloading:
             await _upload(control.library_path(), machine.shell, machine.library)
             # fails early if the library cannot be loaded on the host
             await machine.send_command()
+            await self._prepare_clocks(machine)
+
+    async def _prepare_clocks(self, machine: DiskClockController) -> None:
+        """Make a host's waits follow its clocks from now on, if the run has clock faults."""
+        if self._needs_clocks:
+            await machine.send_command("jump", 0)
 
     async def intercepted(self, spec: ProcessSpec, others: str = "") -> ProcessSpec:
         """Return `spec` with the library or the supervisor, if the run has disk or clock faults.

@@ -5,7 +5,7 @@
 #include "clocks.h"
 
 #include <sys/time.h>
-#include <time.h>
+#include <threads.h>
 
 #include "scheduler.h"
 
@@ -54,6 +54,12 @@ INTERCEPT(int, clock_gettime, clockid_t clock, struct timespec* result) {
   return 0;
 }
 
+INTERCEPT(int, timespec_get, struct timespec* result, int base) {
+  if (base != TIME_UTC) return 0;
+  our_clock_gettime(CLOCK_REALTIME, result);
+  return base;
+}
+
 INTERCEPT(int, gettimeofday, struct timeval* result, struct timezone* zone) {
   int64_t ns = read_wall_clock();
   if (result) *result = (struct timeval){ns / NANOS, ns % NANOS / MICROSECOND};
@@ -69,9 +75,32 @@ INTERCEPT(time_t, time, time_t* result) {
 
 INTERCEPT(clock_t, clock, void) { return read_monotonic_clock() / (NANOS / CLOCKS_PER_SEC); }
 
+static int64_t duration_ns(const struct timespec* duration) {
+  return smaller(duration->tv_sec, INT32_MAX) * NANOS + duration->tv_nsec;
+}
+
+struct Deadline deadline_at(clockid_t clock, const struct timespec* time) {
+  if (!time) return NO_DEADLINE;
+  return (struct Deadline){smaller(time->tv_sec, UINT32_MAX) * NANOS + time->tv_nsec,
+                           .is_on_wall_clock = clock == CLOCK_REALTIME};
+}
+
+struct Deadline deadline_after(const struct timespec* duration) {
+  return begin_wait(duration ? duration_ns(duration) : -1).deadline;
+}
+
 INTERCEPT(int, nanosleep, const struct timespec* duration, struct timespec* remaining) {
   (void)remaining;
-  sleep_for(smaller(duration->tv_sec, INT32_MAX) * NANOS + duration->tv_nsec);
+  sleep_for(duration_ns(duration));
+  return 0;
+}
+INTERCEPT_ALIAS(thrd_sleep, nanosleep);
+
+INTERCEPT(int, clock_nanosleep, clockid_t clock, int flags, const struct timespec* time,
+          struct timespec* remaining) {
+  if (!(flags & TIMER_ABSTIME)) return our_nanosleep(time, remaining);
+  enter_kernel();
+  sleep_until(deadline_at(clock, time));
   return 0;
 }
 

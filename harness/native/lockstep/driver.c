@@ -94,11 +94,11 @@ void begin_turn(void) {
   FOR_EACH_SOCKET(each) each->sent_in_turn = 0;
 }
 
-void end_turn(int64_t deadline_ns) {
+void end_turn(int64_t deadline_ns, bool is_wall_clock_awaited) {
   report_unread_data();
   int64_t charged_ns = kernel->now_ns - kernel->turn_began_ns;
-  send_message(
-      (struct Message){WAIT, .wait = {deadline_ns, charged_ns, kernel->longest_computation_ns}});
+  send_message((struct Message){WAIT, is_wall_clock_awaited,
+                                .wait = {deadline_ns, charged_ns, kernel->longest_computation_ns}});
   flush_output();
 }
 

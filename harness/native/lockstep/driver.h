@@ -7,7 +7,8 @@ struct Message receive_start(void);
 // Waits for the driver's next turn, and applies its events.
 void begin_turn(void);
 // Tells the driver that the server has nothing to do before `deadline_ns`, unless an event arrives.
-void end_turn(int64_t deadline_ns);
+// If a task waits for the wall clock, a jump of that clock is such an event.
+void end_turn(int64_t deadline_ns, bool is_wall_clock_awaited);
 void end_last_turn(void);
 void send_message(struct Message message);
 // Sends the bytes that follow a DATA message.

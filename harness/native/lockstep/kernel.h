@@ -14,13 +14,20 @@ enum { MICROSECOND = 1000, MILLISECOND = 1000000 };
 #define NEVER INT64_MAX
 enum { MAX_TASKS = 256, MAX_SOCKETS = 2048, OUTPUT_BYTES = 64 << 10 };
 
+// A time on the monotonic clock, or on the wall clock, whose jumps then move it.
+struct Deadline {
+  int64_t ns;
+  bool is_on_wall_clock;
+};
+#define NO_DEADLINE ((struct Deadline){.ns = NEVER})
+
 // A thread or a fork child.
 struct Task {
   enum { TASK_FREE, TASK_LIVE, TASK_ENDED } state;
   sem_t baton;  // posted when the task may run
   bool is_runnable;
-  const void* waits_for;  // a condition variable, `ANY_CHANGE` or `ONLY_TIME`
-  int64_t deadline_ns;
+  const void* waits_for;  // a condition variable, a futex, `ANY_CHANGE` or `ONLY_TIME`
+  struct Deadline deadline;
   int pid, real_pid, real_tid;
   uint64_t pending_signals;  // a bit for each signal
   pthread_t thread;

@@ -45,7 +45,7 @@ enum { PORT_BITS = 16, PORT_MASK = (1 << PORT_BITS) - 1 };
 struct Message {
   int32_t kind;
   // The server numbers the sockets that it creates from 1. The driver numbers the connections that
-  // it accepts from -1 downwards.
+  // it accepts from -1 downwards. WAIT has a flag here: whether a task waits for the wall clock.
   int32_t socket;
   union {
     struct {

@@ -20,7 +20,7 @@ struct Task* create_task(int pid, int real_pid) {
   if (task == kernel->tasks + kernel->task_count) kernel->task_count++;
   *task = (struct Task){.state = TASK_LIVE,
                         .waits_for = ONLY_TIME,
-                        .deadline_ns = NEVER,
+                        .deadline = NO_DEADLINE,
                         .pid = pid,
                         .real_pid = real_pid};
   sem_init(&task->baton, true, 0);
@@ -33,6 +33,22 @@ static void announce_change(const struct Task* except) {
   }
 }
 
+// Returns a deadline on the monotonic clock, as of the wall clock's current offset.
+static int64_t monotonic_ns(struct Deadline deadline) {
+  return deadline.is_on_wall_clock ? deadline.ns - kernel->wall_offset_ns : deadline.ns;
+}
+
+bool has_passed(struct Deadline deadline) { return kernel->now_ns >= monotonic_ns(deadline); }
+
+static struct Deadline after(int64_t ns) { return (struct Deadline){.ns = kernel->now_ns + ns}; }
+
+static bool is_wall_clock_awaited(void) {
+  FOR_EACH_TASK(each) {
+    if (each->state == TASK_LIVE && each->deadline.is_on_wall_clock) return true;
+  }
+  return false;
+}
+
 // Returns a random task that can run now, or NULL. Stores when the first task can run.
 static struct Task* choose_task(int64_t* earliest_ns) {
   struct Task* chosen = NULL;
@@ -40,7 +56,7 @@ static struct Task* choose_task(int64_t* earliest_ns) {
   *earliest_ns = NEVER;
   FOR_EACH_TASK(each) {
     if (each->state != TASK_LIVE) continue;
-    int64_t due_ns = each->is_runnable ? kernel->now_ns : each->deadline_ns;
+    int64_t due_ns = each->is_runnable ? kernel->now_ns : monotonic_ns(each->deadline);
     *earliest_ns = smaller(*earliest_ns, due_ns);
     if (due_ns <= kernel->now_ns && random_between(1, ++candidates) == 1) chosen = each;
   }
@@ -55,7 +71,7 @@ static struct Task* next_task(void) {
     int64_t earliest_ns;
     struct Task* chosen = choose_task(&earliest_ns);
     if (chosen && !is_turn_over()) return chosen;
-    end_turn(kernel->needs_driver ? kernel->now_ns : earliest_ns);
+    end_turn(kernel->needs_driver ? kernel->now_ns : earliest_ns, is_wall_clock_awaited());
     begin_turn();
     announce_change(NULL);
   }
@@ -102,11 +118,11 @@ void start_task(struct Task* task) {
 
 // `has_progressed` is whether the task has done anything since it last blocked. If not, it wakes no
 // other task; two idle tasks would otherwise wake each other for ever.
-static void block(const void* waits_for, int64_t deadline_ns, bool has_progressed) {
+static void block(const void* waits_for, struct Deadline deadline, bool has_progressed) {
   if (has_left) escape("waits for something while it exits");
   int saved_errno = errno;
   this_task->waits_for = waits_for;
-  this_task->deadline_ns = deadline_ns;
+  this_task->deadline = deadline;
   this_task->is_runnable = false;
   if (has_progressed) announce_change(this_task);
   struct Task* next = next_task();
@@ -127,30 +143,40 @@ void end_task(void) {
 
 void end_computation(void) { this_task->computing_ns = this_task->monotonic_reads = 0; }
 
-void block_on(const void* condition, int64_t deadline_ns) {
+void block_on(const void* condition, struct Deadline deadline) {
   end_computation();
-  block(condition, deadline_ns, true);
+  block(condition, deadline, true);
 }
 
 struct Wait begin_wait(int64_t timeout_ns) {
   enter_kernel();
-  if (timeout_ns == 0) return (struct Wait){.deadline_ns = kernel->now_ns};
+  if (timeout_ns == 0) return (struct Wait){.deadline = after(0)};
   end_computation();
-  if (timeout_ns < 0) return (struct Wait){.deadline_ns = NEVER};
+  if (timeout_ns < 0) return (struct Wait){.deadline = NO_DEADLINE};
   int64_t oversleep_ns = random_between(MIN_OVERSLEEP_NS, MAX_OVERSLEEP_NS);
-  return (struct Wait){.deadline_ns = kernel->now_ns + timeout_ns + oversleep_ns};
+  return (struct Wait){.deadline = after(timeout_ns + oversleep_ns)};
+}
+
+struct Wait begin_wait_until(struct Deadline deadline) {
+  enter_kernel();
+  end_computation();
+  return (struct Wait){.deadline = deadline};
 }
 
 bool keep_waiting(struct Wait* wait) {
-  if (kernel->now_ns >= wait->deadline_ns) return false;
-  block(ANY_CHANGE, wait->deadline_ns, !wait->has_blocked);
+  if (has_passed(wait->deadline)) return false;
+  block(ANY_CHANGE, wait->deadline, !wait->has_blocked);
   wait->has_blocked = true;
   return true;
 }
 
+void sleep_until(struct Deadline deadline) {
+  while (!has_passed(deadline)) block_on(ONLY_TIME, deadline);
+}
+
 void sleep_for(int64_t ns) {
-  int64_t deadline_ns = begin_wait(ns > 0 ? ns : 1).deadline_ns;
-  while (kernel->now_ns < deadline_ns) block(ONLY_TIME, deadline_ns, true);
+  struct Deadline deadline = begin_wait(ns > 0 ? ns : 1).deadline;
+  while (!has_passed(deadline)) block(ONLY_TIME, deadline, true);
 }
 
 void charge(int64_t ns) {
@@ -160,6 +186,5 @@ void charge(int64_t ns) {
   this_task->computing_ns += ns;
   if (this_task->computing_ns > kernel->longest_computation_ns)
     kernel->longest_computation_ns = this_task->computing_ns;
-  if (is_turn_over() || random_between(1, PREEMPTION_ODDS) == 1)
-    block(ONLY_TIME, kernel->now_ns, true);
+  if (is_turn_over() || random_between(1, PREEMPTION_ODDS) == 1) block(ONLY_TIME, after(0), true);
 }

@@ -1,55 +1,47 @@
-// Clock faults: jumps, drift and stopped clocks. Absolute deadlines that the program computes from
-// a faulty clock are converted back to true time. Relative timeouts are not affected.
+// Clock faults: jumps, drift and stopped clocks. This file applies them to readings of the clocks;
+// waits.c and timers.c apply them to timeouts.
 //
 // Allocators read the clock before the library is initialized, so nothing here may allocate.
 #include "clocks.h"
 
-#include <dlfcn.h>
 #include <sched.h>
 #include <sys/time.h>
-#include <time.h>
 
 #include "intercept.h"
 
-#pragma weak dlvsym
-
 struct ClockState* clocks;
 
-typedef struct timespec Time;
 // The C library's clock_gettime.
 static int (*read_clock)(clockid_t, Time*);
-// The current symbol version of glibc's pthread_cond_timedwait, or NULL.
-static int (*wait_condition)(void*, void*, const Time*);
 
-// Looks up the C library's original clock functions.
-void init_clocks(void) {
-  read_clock = find_original("clock_gettime");
-#ifdef __GLIBC__  // before 2.36, dlsym returns the obsolete symbol version
-  if (dlvsym) wait_condition = dlvsym(RTLD_NEXT, "pthread_cond_timedwait", "GLIBC_2.3.2");
-#endif
-}
+void init_clocks(void) { read_clock = find_original("clock_gettime"); }
 
 // Reads a clock without faults.
 static int read_true_clock(clockid_t id, Time* now) {
   return read_clock ? read_clock(id, now) : raw_syscall(SYS_clock_gettime, id, now);
 }
 
-static int64_t timespec_to_ns(const Time* time) {
-  return time->tv_sec * (int64_t)NANOS + time->tv_nsec;
+int64_t timespec_to_ns(const Time* time) { return time->tv_sec * (int64_t)NANOS + time->tv_nsec; }
+
+Time ns_to_timespec(int64_t ns) {
+  int64_t nanos = ns % NANOS + NANOS;  // `ns` may be negative
+  return (Time){ns / NANOS + nanos / NANOS - 1, nanos % NANOS};
 }
 
-// Returns `time` plus `ns`, which may be negative.
-static Time add_ns(const Time* time, int64_t ns) {
-  int64_t nanos = time->tv_nsec + ns % NANOS + NANOS;
-  return (Time){time->tv_sec + ns / NANOS + nanos / NANOS - 1, nanos % NANOS};
+// Returns whether the kernel accepts a time, and it is early enough for arithmetic in nanoseconds.
+// Programs pass later times to mean "never".
+bool is_finite_time(const Time* time) {
+  return time && (uint64_t)time->tv_sec <= UINT32_MAX && (uint64_t)time->tv_nsec < NANOS;
 }
 
-// Returns the monotonic clock without faults, in nanoseconds.
-int64_t true_monotonic_ns(void) {
+// Returns a clock without faults, in nanoseconds.
+int64_t true_clock_ns(clockid_t id) {
   Time now;
-  read_true_clock(CLOCK_MONOTONIC, &now);
+  read_true_clock(id, &now);
   return timespec_to_ns(&now);
 }
+
+int64_t true_monotonic_ns(void) { return true_clock_ns(CLOCK_MONOTONIC); }
 
 // Returns how far drift has moved the clocks ahead by the true monotonic time `at`.
 int64_t skew_ns(int64_t at) {
@@ -59,13 +51,13 @@ int64_t skew_ns(int64_t at) {
 
 void sleep_ns(int64_t ns) { raw_syscall(SYS_nanosleep, (&(Time){ns / NANOS, ns % NANOS}), NULL); }
 
-static bool is_wall_clock(clockid_t id) {
+bool is_wall_clock(clockid_t id) {
   return id == CLOCK_REALTIME || id == CLOCK_REALTIME_COARSE || id == CLOCK_TAI;
 }
 
-// Returns whether faults apply to a clock. None do until the harness first changes the clocks.
-static bool is_faulty_clock(clockid_t id) {
-  return clocks && clocks->changes &&
+// Returns whether faults apply to a clock.
+bool is_faulty_clock(clockid_t id) {
+  return has_clock_faults() &&
          (is_wall_clock(id) || id == CLOCK_MONOTONIC || id == CLOCK_MONOTONIC_COARSE ||
           id == CLOCK_MONOTONIC_RAW || id == CLOCK_BOOTTIME);
 }
@@ -97,7 +89,20 @@ static void read_faulty_clock(clockid_t id, Time* now) {
     while (seen < ns && !atomic_compare_exchange_weak(&latest[id], &seen, ns)) continue;
     if (seen > ns) ns = seen;
   }
-  *now = add_ns(&(Time){0, 0}, ns);
+  *now = ns_to_timespec(ns);
+}
+
+int64_t faulty_clock_ns(clockid_t id) {
+  Time now;
+  read_faulty_clock(id, &now);
+  return timespec_to_ns(&now);
+}
+
+// Returns the true time in which clocks that run `ppm` fast advance by `ns`.
+int64_t true_duration_ns(int64_t ns, int64_t ppm) {
+  const double limit = 1L << 61;  // 73 years, for a frozen clock
+  double scaled = (double)ns * MILLION / (MILLION + ppm);
+  return ppm == 0 ? ns : scaled > limit ? limit : scaled < -limit ? -limit : scaled + 1;
 }
 
 INTERCEPT(int, clock_gettime, clockid_t id, Time* now) {
@@ -120,44 +125,10 @@ INTERCEPT(time_t, time, time_t* result) {
   return now.tv_sec;
 }
 
-// --- deadlines
-
-// Converts an absolute deadline on a faulty clock to the true clock, by which the kernel waits.
-static Time to_true_time(clockid_t id, const Time* deadline) {
-  int64_t at;
-  bool is_near = deadline->tv_sec < 1L << 40;  // later deadlines mean "never"
-  return is_faulty_clock(id) && is_near ? add_ns(deadline, -clock_offset_ns(id, &at)) : *deadline;
-}
-
-INTERCEPT(int, clock_nanosleep, clockid_t id, int flags, const Time* time, Time* left) {
-  LOAD_ORIGINAL(clock_nanosleep);
-  Time until = flags & TIMER_ABSTIME ? to_true_time(id, time) : *time;
-  return real(id, flags, &until, left);
-}
-
-INTERCEPT(int, sem_timedwait, void* semaphore, const Time* deadline) {
-  LOAD_ORIGINAL(sem_timedwait);
-  Time until = to_true_time(CLOCK_REALTIME, deadline);
-  return real(semaphore, &until);
-}
-
-INTERCEPT(int, sem_clockwait, void* semaphore, clockid_t id, const Time* deadline) {
-  LOAD_ORIGINAL(sem_clockwait);
-  Time until = to_true_time(id, deadline);
-  return real(semaphore, id, &until);
-}
-
-INTERCEPT(int, pthread_cond_clockwait, void* condition, void* lock, clockid_t id,
-          const Time* deadline) {
-  LOAD_ORIGINAL(pthread_cond_clockwait);
-  Time until = to_true_time(id, deadline);
-  return real(condition, lock, id, &until);
-}
-
-// A condition variable does not expose its clock, so the clock is guessed: a deadline beyond ten
-// years is wall-clock time, since no machine has been up that long.
-INTERCEPT(int, pthread_cond_timedwait, void* condition, void* lock, const Time* deadline) {
-  LOAD_ORIGINAL(pthread_cond_timedwait);
-  Time until = to_true_time(deadline->tv_sec > 3e8 ? CLOCK_REALTIME : CLOCK_MONOTONIC, deadline);
-  return (wait_condition ? wait_condition : real)(condition, lock, &until);
+INTERCEPT(int, timespec_get, Time* now, int base) {
+  enum { UTC = 1 };  // each base is the number of its clock plus one
+  LOAD_ORIGINAL(timespec_get);
+  int result = real(now, base);
+  if (result && is_faulty_clock(base - UTC)) read_faulty_clock(base - UTC, now);
+  return result;
 }

@@ -11,8 +11,6 @@
 #include "direct.h"
 
 #include <dirent.h>
-#include <pthread.h>
-#include <signal.h>
 #include <stdarg.h>
 #include <stdio.h>
 #include <string.h>
@@ -27,15 +25,14 @@
 #include "paths.h"
 #include "seccomp.h"
 #include "shortages.h"
+#include "signals.h"
+#include "simulator.h"
+#include "time_syscalls.h"
 
 #ifndef AUDIT_ARCH
 void watch_direct_syscalls(void) { disk->unwatched = 1; }
 #else
 
-#pragma weak pthread_create  // a program may lack it with glibc before 2.34
-
-// Declares `our_<name>`, a replacement for a C library function that another file defines.
-#define DECLARE_INTERCEPTOR(type, name, ...) type our_##name(__VA_ARGS__) __asm__(#name)
 DECLARE_INTERCEPTOR(int, renameat2, int, long, int, long, unsigned);
 DECLARE_INTERCEPTOR(int, linkat, int, long, int, long, int);
 DECLARE_INTERCEPTOR(int, unlinkat, int, long, int);
@@ -163,6 +160,10 @@ INTERCEPT(long, syscall, long call, ...) {
   va_start(more, call);
   for (int i = 0; i < 6; i++) args[i] = va_arg(more, long);
   va_end(more);
+  long result;
+  if (call == SYS_futex && harness_simulate_futex && harness_simulate_futex(args, &result))
+    return result;
+  if (has_clock_faults() && dispatch_time_syscall(call, args, &result)) return result;
   return (disk ? dispatch_syscall : raw_syscall6)(call, args[0], args[1], args[2], args[3], args[4],
                                                   args[5]);
 }
@@ -276,12 +277,7 @@ void watch_direct_syscalls(void) {
   if (atomic_exchange(&is_started, true)) return;
   int saved_errno = errno;
   if (has_unknown_ring()) record_bypass(ASYNCHRONOUS);
-  sigset_t all, blocked;
-  pthread_t thread;
-  sigfillset(&all);
-  sigprocmask(SIG_SETMASK, &all, &blocked);  // the server's signals are not for the new thread
-  bool runs = pthread_create && pthread_create(&thread, NULL, run_supervisor_thread, NULL) == 0;
-  sigprocmask(SIG_SETMASK, &blocked, NULL);
+  bool runs = start_own_thread(run_supervisor_thread);
   if (!runs) disk->unwatched = 1;
   while (runs && !is_ready) sleep_ns(100000);
   errno = saved_errno;

@@ -10,3 +10,8 @@ __attribute__((weak, visibility("default"))) bool harness_should_fail(enum Short
 // `slow_ms` is not zero. Defined in lockstep/files.c; NULL in a process that runs in real time.
 __attribute__((weak, visibility("default"))) void harness_simulate_sync(int64_t delay_ns,
                                                                         const SharedInt* slow_ms);
+
+// Performs a futex call that waits or wakes, with the six arguments of `syscall`. Returns false for
+// any other operation. Defined in lockstep/threads.c; NULL in a process that runs in real time.
+__attribute__((weak, visibility("default"))) bool harness_simulate_futex(const long* args,
+                                                                         long* result);

@@ -28,16 +28,22 @@
 #include "directories.h"
 #include "files.h"
 #include "intercept.h"
+#include "simulator.h"
+#include "timers.h"
 
 // Sets the drift and the wall clock's offset, and retains the skew accumulated so far.
 static void set_clocks(int64_t ppm, int64_t jumped_ns) {
   clocks->changes |= 1;
-  int64_t now = true_monotonic_ns();
-  clocks->skew_ns = skew_ns(now);
-  clocks->since_ns = now;
-  clocks->ppm = ppm;
+  if (ppm != clocks->ppm) {
+    int64_t now = true_monotonic_ns();
+    if (clocks->ppm == FROZEN_PPM) clocks->ended_freezes++;
+    clocks->skew_ns = skew_ns(now);
+    clocks->since_ns = now;
+    clocks->ppm = ppm;
+  }
   clocks->jumped_ns = jumped_ns;
   clocks->changes++;
+  announce_clock_change();
 }
 
 // Executes a control command of the harness, prints the counters and clock offsets, and exits.
@@ -58,8 +64,10 @@ static _Noreturn void run_control_command(const char* command) {
   if (IS_COMMAND(
           "calm")) {  // Heal all faults. A monotonic clock cannot be set back, so its skew remains.
     disk->slow_ms = disk->failing_sync = disk->full = disk->unreadable = disk->shortage = 0;
-    set_clocks(0, clocks->jumped_ns);
-    set_clocks(0, -clocks->skew_ns);
+    if (has_clock_faults()) {
+      set_clocks(0, clocks->jumped_ns);
+      set_clocks(0, -clocks->skew_ns);
+    }
   }
   long skew = skew_ns(true_monotonic_ns());
   dprintf(1, "harness %ld %ld %ld %ld %ld %ld %ld %ld %ld %ld\n", (long)disk->syncs,
@@ -67,6 +75,18 @@ static _Noreturn void run_control_command(const char* command) {
           (long)disk->failed_in_shortage, (long)disk->listens, (long)disk->unrecorded,
           (long)disk->unwatched, skew + (long)clocks->jumped_ns, skew);
   _exit(0);
+}
+
+#pragma weak dlerror  // like dlsym
+
+// Looks up all original functions before the program runs. A lookup at the first call takes the
+// loader's lock, so it could deadlock in a signal handler, or while another thread is in `dlopen`.
+static void load_originals(void) {
+  extern struct Original __start_originals[] __attribute__((visibility("hidden")));
+  extern struct Original __stop_originals[] __attribute__((visibility("hidden")));
+  for (struct Original* each = __start_originals; each < __stop_originals; each++)
+    *each->function = find_original_since(each->name, each->version);
+  dlerror();  // the program must not see that the C library lacks some of them
 }
 
 // Initializes the library when it is loaded, before the program's `main`.
@@ -84,6 +104,8 @@ __attribute__((constructor)) static void init_library(void) {
   clocks = map_page(fd, shared ? shared : "clocks");
   const char* command = getenv("HARNESS_ORDER");
   if (command) run_control_command(command);
+  // A failed lookup allocates, which a simulated server would show in its statistics.
+  if (!harness_simulate_sync) load_originals();
   is_inside_server = true;
   begin_journal(false);
   track_inherited_descriptors();

@@ -73,6 +73,7 @@ class SimulatedServer:
         self._listeners: dict[int, asyncio.AbstractServer] = {}
         self._accepted_count = 0
         self._deadline_ns = NEVER
+        self._awaits_wall_clock = False
         self._timer: asyncio.TimerHandle | None = None
         self._is_turn_queued = True  # by `_main`
         self._handlers: dict[int, Callable[[Message], None]] = {
@@ -99,6 +100,11 @@ class SimulatedServer:
 
     def send_signal(self, number: int) -> None:
         self._post(encode(Kind.SIGNAL, 0, number))
+
+    def notice_clock_jump(self) -> None:
+        """Give the server a turn if a jump of the wall clock has moved one of its deadlines."""
+        if self._awaits_wall_clock:
+            self._queue_turn()
 
     def _post(self, message: bytes) -> None:
         self._inbox.append(message)
@@ -134,6 +140,7 @@ class SimulatedServer:
             # The charge comes first, because data leaves only when the process's CPU is free.
             self._events.charge(self.process, charged_ns, 1)
             self._supervisor.note_computation(self.process.name, computing_ns)
+            self._awaits_wall_clock = bool(last.socket)
             self._wake_at(deadline_ns)
         for call in calls:
             self._handlers[call.kind](call)
