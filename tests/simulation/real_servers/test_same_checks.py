@@ -54,6 +54,7 @@ WORKLOAD_DIFFERENCES = {
 }
 # The packages that decide what a run on Redis or Valkey does and checks.
 SOURCES = (
+    "harness/redis/database.py": "only a simulation can observe global invariants",
     "harness/running",
     "harness/judging",
     "harness/checkers",
