@@ -54,7 +54,6 @@ WORKLOAD_DIFFERENCES = {
 }
 # The packages that decide what a run on Redis or Valkey does and checks.
 SOURCES = (
-    "harness/redis/database.py": "only a simulation can observe global invariants",
     "harness/running",
     "harness/judging",
     "harness/checkers",
@@ -73,6 +72,7 @@ READERS_OF_SIMULATED = {
     "harness/nemesis/damaged_node.py": "the times of files are real, and would differ in a replay",
     "harness/nemesis/move_slots.py": "thousands of empty slots would dominate the cost of the run",
     "harness/nemesis/user_command.py": "a user's command cannot reach a simulated server",
+    "harness/redis/database.py": "only a simulation can observe global invariants",
     "harness/redis/differential/workload.py": "refuses the workload",
     "harness/running/building/follow_ups.py": "suggests commands, and changes nothing in the run",
     "harness/running/context.py": "virtual time has no scheduling delay to measure",
