@@ -60,22 +60,21 @@ static clockid_t clock_of(const void* condition) {
                                                                    : CLOCK_REALTIME;
 }
 
-static uint32_t count_signals(const struct Wait* wait, const void* condition) {
-  return wait->is_sliced ? *signals_of(condition) : 0;
-}
-
 // Returns the result of a slice: a wake-up, if it timed out early and a signal has been sent.
-static int unless_signalled(int error, const struct Wait* wait, const void* condition,
+static int unless_signalled(int error, const struct Wait* wait, _Atomic uint32_t* counter,
                             uint32_t signals) {
-  if (error != ETIMEDOUT || count_signals(wait, condition) == signals) return error;
+  if (error != ETIMEDOUT || !counter || *counter == signals) return error;
   Time left = time_left(wait);
   return timespec_to_ns(&left) > 0 ? 0 : error;
 }
 
-#define WAIT_FOR_SIGNAL(wait, condition, call)                              \
-  ({                                                                        \
-    uint32_t signals = count_signals(wait, condition);                      \
-    WAIT_FOR_ERROR(wait, unless_signalled(call, wait, condition, signals)); \
+// The counter is located before the wait, because a program may free the variable as soon as it has
+// signalled the last waiter.
+#define WAIT_FOR_SIGNAL(wait, condition, call)                                    \
+  ({                                                                              \
+    _Atomic uint32_t* counter = (wait)->is_sliced ? signals_of(condition) : NULL; \
+    uint32_t signals = counter ? *counter : 0;                                    \
+    WAIT_FOR_ERROR(wait, unless_signalled(call, wait, counter, signals));         \
   })
 
 INTERCEPT(int, pthread_cond_timedwait, void* condition, void* lock, const Time* deadline) {

@@ -18,6 +18,7 @@
 #include <stdlib.h>
 #include <string.h>
 #include <sys/epoll.h>
+#include <sys/mman.h>
 #include <sys/resource.h>
 #include <sys/select.h>
 #include <sys/sem.h>
@@ -33,8 +34,8 @@ static struct Wait {
   char name[64], *label;
   clockid_t clock;
   bool is_relative;
-  struct timespec time;  // the deadline, or the duration
-  pthread_cond_t condition;
+  struct timespec time;       // the deadline, or the duration
+  pthread_cond_t* condition;  // on a page of its own
   cnd_t c11_condition;
 } waits[MAX_WAITS];
 static int64_t duration_ns;
@@ -95,14 +96,14 @@ static int wait_on_condition(struct Wait* wait) {
   if (!names_clock) pthread_condattr_setclock(&attributes, wait->clock);
   if (strstr(wait->name, "shared"))
     pthread_condattr_setpshared(&attributes, PTHREAD_PROCESS_SHARED);
-  pthread_cond_init(&wait->condition, &attributes);
+  pthread_cond_init(wait->condition, &attributes);
   pthread_mutex_lock(&guard);
   report_start();
   int error =
 #ifdef __GLIBC__
-      names_clock ? pthread_cond_clockwait(&wait->condition, &guard, wait->clock, &wait->time) :
+      names_clock ? pthread_cond_clockwait(wait->condition, &guard, wait->clock, &wait->time) :
 #endif
-                  pthread_cond_timedwait(&wait->condition, &guard, &wait->time);
+                  pthread_cond_timedwait(wait->condition, &guard, &wait->time);
   pthread_mutex_unlock(&guard);
   return error;
 }
@@ -322,13 +323,16 @@ static void* run_wait(void* argument) {
 }
 
 // The guards are held for several slices first. A waiter whose slice has timed out then waits for
-// its guard, and is no waiter of the condition variable when the signal is sent.
+// its guard, and is no waiter of the condition variable when the signal is sent. A variable without
+// waiters may be destroyed at once, and its memory unmapped.
 static void wake_all(int count) {
   pthread_mutex_lock(&guard);
   mtx_lock(&c11_guard);
   usleep(70000);
   for (struct Wait* wait = waits; wait < waits + count; wait++) {
-    pthread_cond_signal(&wait->condition);
+    pthread_cond_signal(wait->condition);
+    pthread_cond_destroy(wait->condition);
+    munmap(wait->condition, sizeof *wait->condition);
     cnd_signal(&wait->c11_condition);
     sem_post(&semaphore);
   }
@@ -360,6 +364,8 @@ int main(int argc, char** argv) {
     sscanf(wait->label, "%63[^/]", wait->name);
     wait->clock = strstr(wait->label, "/wall") ? CLOCK_REALTIME : CLOCK_MONOTONIC;
     wait->is_relative = strstr(wait->label, "/relative");
+    wait->condition = mmap(NULL, sizeof *wait->condition, PROT_READ | PROT_WRITE,
+                           MAP_PRIVATE | MAP_ANONYMOUS, -1, 0);
     cnd_init(&wait->c11_condition);
     pthread_t thread;
     pthread_create(&thread, NULL, run_wait, wait);
