@@ -245,6 +245,26 @@ def test_clock_drift_affects_new_and_already_running_timers() -> None:
     assert ended["changed"] == pytest.approx(15)
 
 
+def test_a_distant_timer_keeps_its_remaining_time_on_a_frozen_clock() -> None:
+    w = world()
+    ended: list[float] = []
+
+    async def sleeper(host) -> None:
+        await asyncio.sleep(36_000)
+        ended.append(elapsed_seconds(w))
+
+    async def main() -> None:
+        start(w, "a", sleeper)
+        await asyncio.sleep(1)
+        w.drift(w.machines["a"], -999_999)
+        await asyncio.sleep(10)
+        w.drift(w.machines["a"], 0)
+        await asyncio.sleep(40_000)
+
+    w.run(main())
+    assert ended == [pytest.approx(36_010, abs=0.01)]
+
+
 def test_a_jump_moves_the_wall_clock_only() -> None:
     w = world()
     seen: list[tuple[int, int]] = []

@@ -11,6 +11,8 @@ constexpr int64_t MILLION = 1'000'000;
 constexpr int64_t NANOS = 1'000'000'000;
 // The start time of a simulation. It is non-zero, so that no timestamp is falsy in Python.
 constexpr int64_t START_NS = 1000 * NANOS;
+// A true time that no simulation reaches, after 73 years.
+constexpr int64_t NEVER_NS = int64_t{1} << 61;
 
 // A monotonic clock that runs `drift_ppm` parts per million fast, and a wall clock that is
 // `offset_ns` ahead of it. "True time" is the simulator's own undistorted time. All times are
@@ -31,8 +33,10 @@ class Clock {
   // Returns the reading of the wall clock at the true time `at`.
   int64_t wall(int64_t at) const { return monotonic(at) + offset_ns; }
 
-  // Returns the first true time at which the monotonic clock reads at least `counted`.
+  // Returns the first true time at which the monotonic clock reads at least `counted`, or
+  // `NEVER_NS` if that is later. On a frozen clock, a few hours would overflow the result.
   int64_t true_time(int64_t counted) const {
+    if (counted >= monotonic(NEVER_NS)) return NEVER_NS;
     int64_t at = anchor_true_ns_ +
                  mul_div_floor(counted - anchor_monotonic_ns_, MILLION, MILLION + drift_ppm);
     while (monotonic(at) < counted) at++;
