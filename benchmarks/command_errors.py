@@ -19,10 +19,10 @@ from pathlib import Path
 
 from harness import pipeline
 from harness.history.operations import Pair
-from harness.redis.checkers.commands import error_in
-from harness.redis.generation.docs import read_docs
-from harness.redis.workloads.command_generator import LONG_TTLS, CommandGenerator
-from harness.redis.workloads.command_values import KEYS_PER_KIND
+from harness.plugins.fuzzers.commands.checker import error_in
+from harness.plugins.fuzzers.commands.generator import LONG_TTLS, CommandGenerator
+from harness.plugins.fuzzers.commands.values import KEYS_PER_KIND
+from harness.plugins.fuzzers.generation.docs import read_docs
 from harness.results import Run, plan_run
 from harness.spec import Spec
 from harness.verdicts import VERDICT_NAMES

@@ -24,9 +24,9 @@ from harness import pipeline
 from harness.errors import HarnessError
 from harness.history.record import Plan, PlannedFault
 from harness.history.results import Results
-from harness.redis.application.checking.kept_writes import WRITE_LOST
-from harness.redis.checkers.driver import APPLIED_TWICE
-from harness.redis.drivers import BUILT_IN
+from harness.plugins.applications.checking.drivers.driver import APPLIED_TWICE
+from harness.plugins.applications.checking.kept_writes import WRITE_LOST
+from harness.plugins.applications.drivers import BUILT_IN
 from harness.results import plan_run
 from harness.running.resolution.resolving import resolved
 from harness.spec import Spec

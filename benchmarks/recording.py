@@ -20,7 +20,7 @@ from memorydb import CALIBRATION_REQUESTS, run_redis_benchmark, total_cpu_second
 from harness.db import Database, TargetOptions
 from harness.environments.local import LocalEnvironment
 from harness.environments.protocol import EnvironmentOptions
-from harness.redis.faults.proxy_commands import send_command_table
+from harness.plugins.applications.faults.proxy_commands import send_command_table
 from harness.registry import load
 
 # The allowed recording overhead in CPU microseconds per request, by pipeline depth.

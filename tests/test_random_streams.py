@@ -19,8 +19,8 @@ from harness.generators import Context, Step
 from harness.history import NEMESIS, Op, read_history
 from harness.history.record import Plan, PlannedFault
 from harness.history.recorded import Recorded
+from harness.plugins.fuzzers.commands.workload import RandomCommands
 from harness.random_streams import stream
-from harness.redis.workloads.commands import RandomCommands
 from harness.redis.workloads.wait import LIVE_KEYS
 from harness.results import plan_run
 from harness.spec import Spec

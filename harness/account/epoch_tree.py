@@ -13,7 +13,7 @@ import math
 from collections.abc import Iterator, Sequence
 from typing import Final, NamedTuple
 
-from harness.history.event_types.application import Epoch
+from harness.plugins.applications.history.application import Epoch
 
 WHOLE: Final = math.inf  # an offset beyond every write of an epoch
 

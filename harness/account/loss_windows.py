@@ -20,10 +20,10 @@ from harness.account.primaries import Primaries
 from harness.account.service import new_primary_at
 from harness.account.stops import stops_of
 from harness.history.columns import OPEN
-from harness.history.event_types.client_activity import REFUSED, ClientActivity
 from harness.history.operations import Pair
 from harness.history.recorded import Recorded
 from harness.history.table import OperationTable
+from harness.plugins.applications.history.client_activity import REFUSED, ClientActivity
 
 # Errors of servers that refuse every write. A conflict or a redirection concerns only some keys.
 _REFUSAL: Final = re.compile(

@@ -10,9 +10,9 @@ from harness.account.intervals import Window, clipped, complement, merged
 from harness.account.primaries import Primaries
 from harness.account.promotions import PROMOTION_DETECTION_DELAY_NS
 from harness.history.columns import OPEN
-from harness.history.event_types.client_activity import ClientActivity
 from harness.history.fault_timeline import FaultSpan
 from harness.history.recorded import Recorded
+from harness.plugins.applications.history.client_activity import ClientActivity
 
 # The harness polls the primaries and roles, so it may see a change this much later than a client.
 POLL_DELAY_NS: Final = 500_000_000

@@ -10,9 +10,9 @@ from harness.account.attempts import PROMPT_NS, Attempt, Attempts
 from harness.account.outages import MIN_OUTAGE_NS, RESOLUTION_NS, Outage, OutageFinder
 from harness.account.service import ServiceState
 from harness.account.shards import Shards
-from harness.history.event_types.application import ApplicationEnded
 from harness.history.events import FinalBegan
 from harness.history.recorded import Recorded
+from harness.plugins.applications.history.application import ApplicationEnded
 
 AttemptsOf = Callable[[Recorded], Sequence[Attempt]]
 

@@ -23,7 +23,6 @@ from harness.account.two_primaries import two_primaries
 from harness.checkers.durability.write_risk import RiskWindow, WriteTimes, failover_risks
 from harness.checkers.migration_summary import summarize_migrations
 from harness.checkers.missed_shards import missed_shards
-from harness.history.event_types.application import TrafficSeen
 from harness.history.event_types.observations import FAULT_EFFECTS, BlindSpot
 from harness.history.events import ReplicasCompared, SlotsSeen, SnapshotRestored
 from harness.history.fault_timeline import BUS_LINK_SUFFIX, ONLY_PAUSED, FaultSpan
@@ -38,6 +37,7 @@ from harness.history.results import (
     Scope,
 )
 from harness.history.table import OperationTable, aspect_of
+from harness.plugins.applications.history.application import TrafficSeen
 from harness.wording import remedies
 from harness.wording.sentences import (
     describe_direct_link,

@@ -25,7 +25,7 @@ from harness.history.results import Results
 from harness.history.schema.requirements import AppliedRule
 from harness.inputs.fault_parameters import parse_nemesis
 from harness.inputs.files import read_toml
-from harness.judging.application_result import possible_of
+from harness.plugins.applications.checking.result import possible_of
 from harness.spec import Spec
 from harness.verdicts import UNKNOWN, worst_code
 from harness.wording.conclusion import deciding_check

@@ -25,7 +25,6 @@ from harness.history.results import Results
 from harness.history.schema.reasons import Reason
 from harness.history.schema.requirements import Requirements
 from harness.inputs.user_errors import describe_exception, exit_code_of, locate_user_error
-from harness.judging.application_result import with_application_result
 from harness.judging.basis import with_basis
 from harness.judging.blind_spots import apply_blind_spots
 from harness.judging.briefs import with_briefs
@@ -47,6 +46,7 @@ from harness.judging.unproven_roles import excuse_unproven_roles
 from harness.judging.unreached_limits import with_unreached_limits
 from harness.judging.untested_configuration import with_untested_configuration
 from harness.judging.violations import violations
+from harness.plugins.applications.checking.result import with_application_result
 from harness.violations.checks import tolerates_data_loss
 from harness.violations.titles import title
 from harness.wording.names import use_naming

@@ -22,7 +22,6 @@ from harness.checkers.durability.wait_durability import WaitDurability
 from harness.checkers.empty_shards import EmptyShardFaults
 from harness.checkers.health.availability import Availability
 from harness.checkers.health.crashes import Crashes, Invariants, UnexplainedDamage
-from harness.checkers.health.exit_code import ExitCode
 from harness.checkers.health.failover import FailsOver
 from harness.checkers.health.global_invariants import GlobalInvariants
 from harness.checkers.health.hangs import Responsive
@@ -47,6 +46,7 @@ from harness.history.results import Scope
 from harness.inputs.description import REPLICA_PROMISES
 from harness.judging.not_recorded import replace_unsupported
 from harness.judging.requirements import under_write_concern
+from harness.plugins.applications.checking.exit_code import ExitCode
 from harness.spec import ALL, Spec
 from harness.violations.checks import CHECKS
 from harness.workloads.base import Scripted, Workload

@@ -14,7 +14,6 @@ from harness.checkers import guarantees
 from harness.checkers.coverage import missing_operations
 from harness.errors import HarnessError
 from harness.history import events
-from harness.history.event_types.application import TrafficSeen
 from harness.history.migrations.records import release_of
 from harness.history.recorded import Recorded
 from harness.history.results import Results, Verdict
@@ -23,6 +22,7 @@ from harness.inputs.known_secrets import conceal_words
 from harness.judging.blind_spots import apply_blind_spots
 from harness.judging.checked_run import CheckedRun
 from harness.judging.principal import with_principal_results
+from harness.plugins.applications.history.application import TrafficSeen
 from harness.verdicts import VERDICT_NAMES, worst
 from harness.wording.sentences import join_with_and
 

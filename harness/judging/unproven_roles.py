@@ -18,10 +18,10 @@ from msgspec.structs import replace
 from harness.account.primaries import Primaries
 from harness.account.primary_changes import PrimaryChanges
 from harness.checkers.verdict import UNKNOWN, Checker, Verdict
-from harness.history.event_types.application import TrafficSeen
 from harness.history.operations import History, Pair
 from harness.history.recorded import Recorded
 from harness.history.schema.reasons import Reason
+from harness.plugins.applications.history.application import TrafficSeen
 from harness.workloads.base import Workload
 
 

@@ -7,7 +7,6 @@ import contextlib
 from collections.abc import Callable, Sequence
 from typing import Any
 
-from harness.environments.application_faults import ProxiesApplications
 from harness.environments.file_copies import DamageLog
 from harness.environments.protocol import runs_models
 from harness.errors import EnvironmentFailed, error_reason
@@ -21,6 +20,7 @@ from harness.nemesis.in_memory import InMemoryFault
 from harness.nemesis.partition import Partition
 from harness.nemesis.protocol import Effect, Fault, Injected, NoPrimary, Skipped
 from harness.nemesis.system import System
+from harness.plugins.applications.proxy.faults import ProxiesApplications
 from harness.points import sometimes
 
 # Long enough for a node to start and load its data; a fault that takes longer has failed.

@@ -6,7 +6,6 @@ from dataclasses import replace
 from typing import Any, ClassVar, Literal, get_args
 
 from harness.db import Database
-from harness.environments.application_faults import ProxiesApplications, silence_applications
 from harness.environments.pods import ManagesPods
 from harness.environments.protocol import (
     CanBlackholeConnections,
@@ -42,6 +41,7 @@ from harness.nemesis.protocol import (
     rolled_back_on_failure,
 )
 from harness.nemesis.system import System
+from harness.plugins.applications.proxy.faults import ProxiesApplications, silence_applications
 
 Way = Literal["both", "in", "out"]
 Links = list[tuple[str, str]]  # directed pairs (from, to)

@@ -2,11 +2,6 @@
 
 from __future__ import annotations
 
-from harness.history.event_types.application import (
-    ApplicationEnded,
-    TrafficSeen,
-    UnrecordedTrafficSeen,
-)
 from harness.history.event_types.observations import BlindSpot, ServiceExamined
 from harness.history.events import (
     Alarm,
@@ -27,6 +22,11 @@ from harness.history.events import (
     Settled,
     SlotsRepaired,
     SlotsSeen,
+)
+from harness.plugins.applications.history.application import (
+    ApplicationEnded,
+    TrafficSeen,
+    UnrecordedTrafficSeen,
 )
 from harness.wording.sentences import (
     format_count,

@@ -17,7 +17,7 @@ from harness.checkers.verdict import Verdict
 from harness.checkers.witness import witnesses
 from harness.errors import HistoryError, UsageError
 from harness.history.results import Results
-from harness.judging.application_result import result_name, with_guide
+from harness.plugins.applications.checking.result import result_name, with_guide
 from harness.printing import escape_unprintable
 from harness.report.scope import lines
 from harness.results import write_whole

@@ -8,16 +8,16 @@ import pytest
 
 from harness.checkers.health.availability import Availability
 from harness.history import events
-from harness.history.event_types.application import ApplicationEnded
-from harness.history.event_types.client_activity import REFUSED, ClientActivity
 from harness.history.operations import History, Op
 from harness.history.recorded import Recorded
 from harness.history.results import Results
 from harness.judging.impact import summarize_impact
-from harness.redis.application.checking.attempts import application_attempts
-from harness.redis.application.checking.connections import InterruptionChecker
-from harness.redis.application.checking.symptoms.time_to_recover import TimeToRecover
-from harness.redis.application.recording.activity.outages import OutageTracker
+from harness.plugins.applications.checking.attempts import application_attempts
+from harness.plugins.applications.checking.connections import InterruptionChecker
+from harness.plugins.applications.checking.symptoms.time_to_recover import TimeToRecover
+from harness.plugins.applications.history.application import ApplicationEnded
+from harness.plugins.applications.history.client_activity import REFUSED, ClientActivity
+from harness.plugins.applications.recording.activity.outages import OutageTracker
 from tests.support.exploration import seeds
 
 BACKOFF = [1.1, 2.1, 4.1, 8.1]

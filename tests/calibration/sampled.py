@@ -13,15 +13,15 @@ from msgspec.structs import replace
 from harness import pipeline
 from harness.checkers.guarantees import applicable_record
 from harness.history import events
-from harness.history.event_types.application import Replayed
 from harness.history.operations import NEMESIS, History, Op
 from harness.history.recorded import Recorded
 from harness.history.results import Results
 from harness.judging.judge import judge
-from harness.redis.application.checking.streaming import StreamingVerifier
-from harness.redis.application.recording import frames
-from harness.redis.application.recording.operations import Recording, operations
-from harness.redis.application.running import traffic
+from harness.plugins.applications.checking.streaming import StreamingVerifier
+from harness.plugins.applications.history.application import Replayed
+from harness.plugins.applications.recording import frames
+from harness.plugins.applications.recording.operations import Recording, operations
+from harness.plugins.applications.running import traffic
 from harness.redis.resp import pack
 from harness.results import Run
 from harness.running.resolution.resolving import workload_of

@@ -9,7 +9,7 @@ import pytest
 
 from harness.history.results import Results
 from harness.history.schema.reasons import Reason
-from harness.redis.application.workload import Application
+from harness.plugins.applications.workload import Application
 from harness.verdicts import CODES, UNKNOWN
 from harness.violations.checks import CHECKS
 from harness.workloads.base import WorkloadOptions

@@ -10,7 +10,7 @@ from harness.checkers.verdict import Verdict
 from harness.history.operations import History, Op
 from harness.history.recorded import Recorded
 from harness.judging.violations import DescribedOp, Violation
-from harness.redis.checkers.reply_causes import with_causes
+from harness.plugins.fuzzers.commands.reply_causes import with_causes
 from harness.violations import type_of
 
 

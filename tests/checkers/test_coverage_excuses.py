@@ -6,12 +6,12 @@ import pytest
 from msgspec.structs import replace
 
 from harness.environments.protocol import TrafficCounts
-from harness.history.event_types.application import ApplicationEnded
 from harness.history.events import Alarm, Doubt, ReplicasCompared, SlotsSeen
 from harness.history.operations import DRIVER_FAILED, DRIVER_TIMED_OUT
 from harness.history.record import DiscoveredServers
 from harness.history.schema.reasons import Reason
-from harness.redis.application.running.phase import no_writes_reason
+from harness.plugins.applications.history.application import ApplicationEnded
+from harness.plugins.applications.running.phase import no_writes_reason
 from harness.topology import Shard
 from tests.support.health_runs import FINAL_MS, HealthRun, primaries, roles, stalled, table
 from tests.support.judged_runs import UNKNOWN, VALID

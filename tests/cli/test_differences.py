@@ -14,8 +14,8 @@ from harness.history.event_types.differential import Mismatch, MismatchFound, Ro
 from harness.history.operations import History
 from harness.history.recorded import Recorded
 from harness.hunting import bugs_of
+from harness.plugins.fuzzers.differential.checker import CHECKS, NoMismatches
 from harness.redis import known_bugs
-from harness.redis.differential.checker import CHECKS, NoMismatches
 from harness.redis.version import Version
 from harness.spec import Spec
 from harness.violations.harm import FailedComparison

@@ -14,12 +14,13 @@ from pathlib import Path
 
 import pytest
 
-from harness.environments.application_faults import silence_applications
-from harness.environments.fault_proxy import REOPENED, refusals
+from harness.environments.fault_proxy import REOPENED
 from harness.environments.fault_proxy.links import Port
 from harness.environments.ports import LOOPBACK, accepts_connections
 from harness.native._core import Traffic
-from harness.redis.application.recording import frames
+from harness.plugins.applications.proxy import refusals
+from harness.plugins.applications.proxy.faults import silence_applications
+from harness.plugins.applications.recording import frames
 from tests.support.conditions import closed_port
 from tests.support.environments.echo_proxy import round_trip, stays_silent, with_proxy
 

@@ -8,9 +8,9 @@ import sys
 
 import pytest
 
-from harness.environments.fault_proxy.sides import Sides
+from harness.plugins.applications.background.database import Database
+from harness.plugins.applications.proxy.sides import Sides
 from harness.spec import Spec
-from harness.testing.database import Database
 from tests.support.exploration import soak
 
 pytestmark = [pytest.mark.real, pytest.mark.skipif(sys.platform != "linux", reason="needs /proc")]

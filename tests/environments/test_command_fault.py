@@ -12,10 +12,10 @@ import pytest
 import redis.exceptions as rx
 from redis.asyncio import Redis
 
-from harness.environments.application_faults import CommandRule, add_rule, remove_rule
 from harness.history.operations import NO_REPLY
-from harness.redis.application.recording import frames
-from harness.redis.application.recording.operations import operations
+from harness.plugins.applications.proxy.faults import CommandRule, add_rule, remove_rule
+from harness.plugins.applications.recording import frames
+from harness.plugins.applications.recording.operations import operations
 from harness.running.resolution.resolving import model_of_commands
 from harness.spec import Spec
 from tests.support.application.live_traffic import record_application, tls_client_options

@@ -17,12 +17,12 @@ from harness.cli.matrix_names import named_tests
 from harness.errors import DataAtRisk, UsageError
 from harness.history.results import Results
 from harness.nemesis.network import Reset
+from harness.plugins.applications.background.database import Database
 from harness.results import Run
 from harness.running.building.assembly import assemble
 from harness.running.context import RunContext
 from harness.running.execution.memory_watch import reserve_bytes
 from harness.running.execution.starting import prepare, start
-from harness.testing.database import Database
 from harness.workloads.set import Set
 from tests.support import external_servers
 from tests.support.exploration import soak

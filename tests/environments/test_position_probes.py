@@ -14,8 +14,8 @@ from pathlib import Path
 import pytest
 
 from harness.native._core import Traffic
-from harness.redis.application.recording import frames
-from harness.redis.application.recording.reply_matching import Exchange, ReplyMatcher
+from harness.plugins.applications.recording import frames
+from harness.plugins.applications.recording.reply_matching import Exchange, ReplyMatcher
 from harness.redis.resp import pack, unpack
 from tests.support.conditions import wait_until
 from tests.support.environments.proxied_socket import (

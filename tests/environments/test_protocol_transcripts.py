@@ -16,10 +16,10 @@ from pathlib import Path
 import pytest
 
 from harness.native._core import Traffic
-from harness.redis.application.recording import frames
-from harness.redis.application.recording.reply_matching import Exchange, ReplyMatcher
+from harness.plugins.applications.faults.proxy_commands import rows_of
+from harness.plugins.applications.recording import frames
+from harness.plugins.applications.recording.reply_matching import Exchange, ReplyMatcher
 from harness.redis.command_table import COMMANDS
-from harness.redis.faults.proxy_commands import rows_of
 from harness.redis.resp import pack, unpack
 from tests.support.environments.proxied_socket import (
     FULL_PROBE,

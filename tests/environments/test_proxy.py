@@ -17,7 +17,7 @@ import pytest
 from harness.environments.fault_proxy.control import ProxyControl
 from harness.environments.ports import LOOPBACK
 from harness.errors import EnvironmentFailed
-from harness.redis.application.recording import frames
+from harness.plugins.applications.recording import frames
 from tests.support.conditions import closed_port
 from tests.support.environments.echo_proxy import (
     BOTH_DIRECTIONS,

@@ -13,10 +13,10 @@ from harness import Spec, pipeline
 from harness.cli.commands import run_command
 from harness.errors import DataAtRisk, UsageError
 from harness.inputs.description_file import read_description
+from harness.plugins.applications.background.database import Database
 from harness.results import Run
 from harness.running.execution import earlier_files
 from harness.running.execution.starting import prepare, start
-from harness.testing.database import Database
 from tests.support.external_servers import Servers, send_command
 
 pytestmark = pytest.mark.real

@@ -13,8 +13,8 @@ from redis.exceptions import ConnectionError
 
 from harness.environments.local import LocalEnvironment
 from harness.environments.protocol import PRIMARY, ServesApplications
-from harness.redis.application.recording import frames
-from harness.redis.application.recording.frames import Frame
+from harness.plugins.applications.recording import frames
+from harness.plugins.applications.recording.frames import Frame
 from harness.spec import Spec
 from tests.support.application.live_traffic import (
     ClientFactory,

@@ -12,10 +12,17 @@ import msgspec
 import pytest
 
 from harness.history.record import PlannedFault, PlannedOperation
+from harness.plugins.fuzzers.dialogues.generator import AFTER_DISCONNECT_MS
+from harness.plugins.fuzzers.dialogues.history import (
+    AWAIT_REPLY,
+    HANG_UP,
+    KEYS,
+    PAUSE,
+    REPLICA,
+    Step,
+)
 from harness.redis.bindings.queue import ABANDON_EVERY, ABORTED
-from harness.redis.history.dialogues import AWAIT_REPLY, HANG_UP, KEYS, PAUSE, REPLICA, Step
 from harness.redis.resp import Command
-from harness.redis.workloads.scenario_generator import AFTER_DISCONNECT_MS
 from harness.redis.workloads.wait import EXTRA_REPLICA_EVERY, WITH_WAIT
 from harness.workloads.queue import ELEMENTS_PER_QUEUE
 from targets.engine.datatypes import keys, lists

@@ -10,17 +10,17 @@ from pathlib import Path
 import pytest
 
 from harness.history import History, Op
-from harness.history.event_types.application import DriverCalled, TrafficSeen, Verified
-from harness.history.event_types.client_activity import ClientActivity, ItemSummary
 from harness.history.event_types.differential import Mismatch, MismatchFound
-from harness.history.event_types.lock_usage import LockUsage
-from harness.history.event_types.session_continuity import SessionContinuity
 from harness.history.events import Ended, FaultBegan, FaultEnded, LogRead, operations, read
 from harness.history.migrations.evidence import missing_evidence
 from harness.history.migrations.history_lines import upgrade_events
 from harness.history.migrations.records import upgrade_run_record
 from harness.history.record import Plan
 from harness.history.recorded import Recorded
+from harness.plugins.applications.history.application import DriverCalled, TrafficSeen, Verified
+from harness.plugins.applications.history.client_activity import ClientActivity, ItemSummary
+from harness.plugins.applications.history.lock_usage import LockUsage
+from harness.plugins.applications.history.session_continuity import SessionContinuity
 from harness.results import Run, write_json
 from harness.running.building.assembly import assemble
 

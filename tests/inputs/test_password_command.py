@@ -9,10 +9,8 @@ import pytest
 import redis.exceptions as rx
 
 from harness.checkers.health.availability import Availability
-from harness.checkers.health.exit_code import ExitCode
 from harness.errors import UsageError
 from harness.generators import seconds
-from harness.history.event_types.application import ApplicationEnded
 from harness.history.event_types.observations import ACCESS, LOGIN, PROGRAM_LOGIN_REFUSED, BlindSpot
 from harness.history.operations import LOGIN_REFUSED
 from harness.inputs import password_command
@@ -20,7 +18,9 @@ from harness.inputs.credentials import Credentials
 from harness.inputs.password_command import MAX_AGE_S, PasswordCommand
 from harness.inputs.redaction import Redactor
 from harness.inputs.refused_logins import LINGER_NS, Refusal, RefusedLogins
-from harness.redis.application.running.program import Program
+from harness.plugins.applications.checking.exit_code import ExitCode
+from harness.plugins.applications.history.application import ApplicationEnded
+from harness.plugins.applications.running.program import Program
 from harness.redis.client.login import log_in, log_in_blocking
 from harness.spec import Spec
 from tests.environments.conftest import harness

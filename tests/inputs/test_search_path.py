@@ -191,7 +191,7 @@ def test_python_subprocesses_are_started_only_through_python_command() -> None:
             if isinstance(node, ast.Constant) and node.value == "-m"
         ]
         # The proxy only reads the command lines of other processes.
-        allowed = {"harness/inputs/search_path.py", "harness/environments/fault_proxy/sides.py"}
+        allowed = {"harness/inputs/search_path.py", "harness/plugins/applications/proxy/sides.py"}
         assert not found or str(path.relative_to(ROOT)) in allowed, f"{path}:{found}"
 
 

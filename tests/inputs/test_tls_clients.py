@@ -19,13 +19,13 @@ import redis
 
 from harness.environments.docker import engine
 from harness.environments.fault_proxy import BUNDLE, CA
-from harness.environments.fault_proxy.certificates import HOSTS, create_server_context
 from harness.environments.kubernetes import client as kubernetes
 from harness.environments.kubernetes.kubeconfig import Cluster
 from harness.environments.ports import LOOPBACK, PortReservations
-from harness.environments.private_hosts import HOST_NAME
 from harness.errors import Unreachable, UsageError
 from harness.host import Address
+from harness.plugins.applications.proxy.certificates import HOSTS, create_server_context
+from harness.plugins.applications.proxy.private_hosts import HOST_NAME
 from harness.redis import discovery
 from harness.redis.client import ConnectFailed, Credentials, RedisConnection
 from harness.redis.client.tls import diagnose_tls, tls_arguments

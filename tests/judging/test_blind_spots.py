@@ -14,10 +14,10 @@ from harness.history.event_types.observations import (
 )
 from harness.history.results import Results, StrictResult
 from harness.history.schema.reasons import Reason
-from harness.judging.application_result import with_application_result
 from harness.judging.blind_spots import apply_blind_spots
-from harness.redis.application.checking.connections import RetriedWritesChecker
-from harness.redis.application.checking.symptoms.continuity import ConnectionLeak
+from harness.plugins.applications.checking.connections import RetriedWritesChecker
+from harness.plugins.applications.checking.result import with_application_result
+from harness.plugins.applications.checking.symptoms.continuity import ConnectionLeak
 from harness.spec import Spec
 from tests.support.exploration import amount, random_for
 from tests.support.timelines import timeline

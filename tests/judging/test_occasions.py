@@ -6,12 +6,12 @@ import xml.etree.ElementTree as ET
 import pytest
 
 from harness.cli.commands import run_command
-from harness.history.event_types.application import DriverCall, DriverCalled
-from harness.history.event_types.client_activity import QueueActivity
-from harness.history.event_types.lock_usage import LockUsage
 from harness.history.event_types.redundancy import RedundancySeen
-from harness.history.event_types.session_continuity import SessionContinuity
 from harness.history.events import StalePrimaryProbes
+from harness.plugins.applications.history.application import DriverCall, DriverCalled
+from harness.plugins.applications.history.client_activity import QueueActivity
+from harness.plugins.applications.history.lock_usage import LockUsage
+from harness.plugins.applications.history.session_continuity import SessionContinuity
 from harness.report.advice import next_step
 from harness.report.pass_rule import describe_gate
 from harness.results import Run

@@ -10,8 +10,8 @@ import pytest
 
 from harness.history.results import Results, StrictResult, UnreachedLimit, Verdict
 from harness.history.schema.requirements import Requirements
-from harness.judging.application_result import with_application_result
 from harness.judging.requirements import apply_requests, require_tests
+from harness.plugins.applications.checking.result import with_application_result
 from harness.spec import Spec
 from harness.verdicts import UNKNOWN, worst
 from tests.support.exploration import amount, random_for

@@ -4,11 +4,11 @@ import msgspec
 import pytest
 
 from harness.history import events
-from harness.history.event_types.application import TrafficSeen
 from harness.history.recorded import Recorded
 from harness.history.results import Results, Verdict
 from harness.judging.checked_run import CheckedRun
 from harness.judging.stored_results import with_stored_results
+from harness.plugins.applications.history.application import TrafficSeen
 from harness.results import Run
 from harness.verdicts import worst
 from tests.support.application.histories import MS, application, command_history

@@ -8,9 +8,9 @@ import pytest
 
 from harness import pipeline
 from harness.history import events
-from harness.history.event_types.application import TrafficSeen
 from harness.history.files import HistoryWriter
 from harness.inputs import known_secrets
+from harness.plugins.applications.history.application import TrafficSeen
 from harness.results import Run
 from harness.spec import Spec
 from tests.support.application.histories import MS, command_history

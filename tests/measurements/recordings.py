@@ -10,12 +10,12 @@ from msgspec import structs
 
 from harness.generators import seconds
 from harness.history import events
-from harness.history.event_types.application import DriverCall, DriverCalled
-from harness.history.event_types.client_activity import NO_REPLY, REFUSED, ClientActivity
 from harness.history.operations import NEMESIS, History, Op
 from harness.history.recorded import Recorded
-from harness.redis.application.recording.activity.outages import OutageTracker
-from harness.redis.application.workload import Application, DriverWorkload
+from harness.plugins.applications.history.application import DriverCall, DriverCalled
+from harness.plugins.applications.history.client_activity import NO_REPLY, REFUSED, ClientActivity
+from harness.plugins.applications.recording.activity.outages import OutageTracker
+from harness.plugins.applications.workload import Application, DriverWorkload
 from harness.running.execution.primaries import POLL_S
 from tests.measurements.scenarios import NODES
 

@@ -28,10 +28,10 @@ from harness.history.record import Plan, PlannedFault
 from harness.nemesis import catalogue
 from harness.nemesis.pods import DeletePod, RollingRestart
 from harness.nemesis.system import System
+from harness.plugins.applications.background.database import Database
 from harness.redis.faults import admin_commands
 from harness.results import plan_run
 from harness.spec import Spec
-from harness.testing.database import Database
 from tests.support.exploration import soak
 from tests.support.scripted_runs import fault
 

@@ -15,13 +15,13 @@ import redis
 from redis.cluster import RedisCluster
 from redis.sentinel import Sentinel
 
-from harness.environments.fault_proxy.applications import ApplicationPorts
 from harness.errors import UsageError
 from harness.nemesis import catalogue
 from harness.nemesis.protocol import Skipped
+from harness.plugins.applications.background.database import Database
+from harness.plugins.applications.proxy.ports import ApplicationPorts
 from harness.running.building.assembly import assemble
 from harness.spec import Spec
-from harness.testing.database import Database
 from harness.topology import Shard, Topology
 from tests.support.conditions import wait_until
 from tests.support.exploration import soak

@@ -16,12 +16,12 @@ from harness.environments.processes import ProcessManager
 from harness.environments.protocol import Exit, ProcessSpec
 from harness.environments.ssh import scripts
 from harness.nemesis import catalogue
+from harness.plugins.applications.background.database import Database
 from harness.results import Run
 from harness.running.building.assembly import assemble
 from harness.running.context import RunContext
 from harness.running.execution.record import data_loss_warning
 from harness.spec import Spec
-from harness.testing.database import Database
 from tests.support.conditions import wait_until
 
 # A server whose child records a SIGTERM. The argument is the handler.

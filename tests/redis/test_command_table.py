@@ -5,6 +5,7 @@ import random
 
 import pytest
 
+from harness.plugins.fuzzers.server_info import model_of
 from harness.redis.command_table import (
     BUNDLED_FILE,
     COMMANDS,
@@ -14,7 +15,6 @@ from harness.redis.command_table import (
     command_entries,
     timeout_position,
 )
-from harness.redis.workloads.server_info import model_of
 from tests.conftest import skip_unless_available
 from tools.command_table import format_table, query_commands
 

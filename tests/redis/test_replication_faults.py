@@ -10,8 +10,8 @@ from typing import Any
 import pytest
 import redis
 
+from harness.plugins.applications.background.database import Database
 from harness.spec import Spec
-from harness.testing.database import Database
 from tests.support.conditions import wait_until
 from tests.support.exploration import soak
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from harness.history.results import Results, Verdict
-from harness.report.account import Account, accounts
+from harness.plugins.applications.report.account import Account, accounts
 
 
 def accounts_of(writes, items):

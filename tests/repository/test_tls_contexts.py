@@ -21,11 +21,11 @@ CREATES_CONTEXT = re.compile(
 ALLOWED = {
     "harness/inputs/tls_context.py",
     # A driver uses a library as an application would, and connects only to the harness's proxy.
-    "harness/redis/drivers/python.py",
+    "harness/plugins/applications/drivers/python.py",
     # Stores the arguments for `restore_config`, which converts them back to `Credentials`.
     "harness/redis/faults/admin_commands.py",
     # Its docstring shows how a user connects.
-    "harness/testing/database.py",
+    "harness/plugins/applications/background/database.py",
 }
 
 

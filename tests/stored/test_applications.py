@@ -13,7 +13,7 @@ from msgspec.structs import replace
 
 from harness import pipeline
 from harness.cli import run_command
-from harness.redis.application.checking.kept_writes import AcknowledgedWritesChecker
+from harness.plugins.applications.checking.kept_writes import AcknowledgedWritesChecker
 from harness.results import Run
 from harness.verdicts import UNKNOWN
 from tests.support.runs.archives import unpack_archive

@@ -16,7 +16,7 @@ from tests.support.fault_plans import LOSSY_FAILOVER
 # Each transaction undoes itself, so its loss is harmless. APPEND needs the bytes of its value.
 APPLICATION = """
 import os, time
-from tests.redis.application.programs.client import Client
+from tests.plugins.applications.programs.client import Client
 client = Client((os.environ["REDIS_HOST"], int(os.environ["REDIS_PORT"])), 2)
 end, number = time.monotonic() + 3, 0
 while time.monotonic() < end:

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from typing import Any
 
-from harness.checkers.health.exit_code import ExitCode
 from harness.history import History
-from harness.history.event_types.application import ApplicationEnded
 from harness.history.events import operations
 from harness.history.recorded import Recorded
 from harness.history.results import Results, Verdict
-from harness.judging.application_result import with_application_result
+from harness.plugins.applications.checking.exit_code import ExitCode
+from harness.plugins.applications.checking.result import with_application_result
+from harness.plugins.applications.history.application import ApplicationEnded
 from harness.spec import Spec
 from harness.verdicts import Valid
 

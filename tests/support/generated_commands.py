@@ -17,8 +17,8 @@ from harness.generators import Context
 from harness.history.columns import freeze
 from harness.history.operations import Op
 from harness.models.base import INCONSISTENT
+from harness.plugins.fuzzers.commands.workload import CommandsWorkload
 from harness.redis.resp import Command, Error, to_resp2
-from harness.redis.workloads.commands import CommandsWorkload
 from harness.workloads.base import WorkloadOptions
 from targets.engine.commands import COMMANDS
 from targets.engine.execution import Call

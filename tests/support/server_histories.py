@@ -12,11 +12,11 @@ from typing import Any
 
 from harness.history.operations import History, Op
 from harness.history.recorded import Recorded
+from harness.plugins.applications.models.recorded import RecordedCommands
 from harness.redis.resp import to_resp2
 from targets.engine.commands import COMMANDS
 from targets.engine.execution import Call
 from targets.engine.frozen_state import copy_value
-from targets.engine.models.recorded import RecordedCommands
 from targets.engine.protocol import Context
 from targets.engine.state import State
 

@@ -20,8 +20,8 @@ from harness.judging.basis import with_basis
 from harness.judging.blind_spots import apply_blind_spots
 from harness.judging.selection import features_of_run
 from harness.judging.violations import violations
-from harness.redis.differential.checker import CHECKS as DIFFERENTIAL_CHECKS
-from harness.redis.differential.checker import NoMismatches
+from harness.plugins.fuzzers.differential.checker import CHECKS as DIFFERENTIAL_CHECKS
+from harness.plugins.fuzzers.differential.checker import NoMismatches
 from harness.spec import Spec
 from harness.violations import TYPES
 from harness.violations.checks import CHECKS, tolerates_data_loss

@@ -6,8 +6,8 @@ from typing import Any
 
 import pytest
 
-from harness.history.event_types.application import UnrecordedTrafficSeen
 from harness.history.events import Event, Healed, ReplicasCompared, RunEventPayload, Settled
+from harness.plugins.applications.history.application import UnrecordedTrafficSeen
 from harness.report.event_descriptions import describe_run_event
 from harness.wording.sentences import (
     describe_fault_action,

@@ -23,13 +23,11 @@ import msgspec
 from harness import pipeline
 from harness.campaigns.clues import catalogue_of
 from harness.campaigns.engine import Executor, Job, execute
-from harness.campaigns.hunt.avoidance import Avoidance, avoided_in
 from harness.campaigns.hunt.baseline_file import unused_entries, write_baseline
 from harness.campaigns.hunt.experiments import BORROWED_SHARE, Allowance, Experiments
 from harness.campaigns.hunt.gaps import Unexercised, unknown_reason
 from harness.campaigns.hunt.generator import MAX_ATTEMPTS, SpecGenerator
 from harness.campaigns.hunt.groups import PROGRESS, FailureGroups, Group
-from harness.campaigns.hunt.sweep import SweepSchedule
 from harness.campaigns.journal import StateFile, append_entry, read_entries
 from harness.campaigns.load import cpu_time
 from harness.campaigns.outcome import RunSummary, Signature, outcome_of, run_one
@@ -42,6 +40,8 @@ from harness.history.event_types.differential import SWEEP_OPTION, SweepCoverage
 from harness.inputs.stored_secrets import exported_secrets, exporting
 from harness.inputs.user_errors import describe_exception
 from harness.judging.baseline import KnownFailure
+from harness.plugins.fuzzers.hunts.avoidance import Avoidance, avoided_in
+from harness.plugins.fuzzers.hunts.sweep import SweepSchedule
 from harness.results import Run
 from harness.spec import ALL, Spec
 from harness.verdicts import CODES, UNKNOWN, VERDICT_NAMES, Valid

@@ -29,7 +29,7 @@ from harness.history.record import LeadingViolation, RunRecord
 from harness.judging.baseline import KnownFailure, bug_name, toml_string
 from harness.judging.checked_run import CheckedRun
 from harness.judging.failures import failures
-from harness.recordings import redact_long_values
+from harness.plugins.applications.confirmation.stored_run import redact_long_values
 from harness.results import Run
 from harness.violations import type_of
 from harness.violations.harm import FailedComparison, harm_order

@@ -23,7 +23,7 @@ from harness.campaigns.hunt.groups import (
 )
 from harness.campaigns.journal import read_entries
 from harness.campaigns.shrinking.real_trials import can_repeat
-from harness.judging.application_result import format_result_counts
+from harness.plugins.applications.checking.result import format_result_counts
 from harness.printing import command_line, display_path
 from harness.report.template import rendered
 from harness.results import write_whole

@@ -17,11 +17,11 @@ from msgspec import structs, to_builtins
 
 from harness.checkers.findings import violation_count
 from harness.checkers.verdict import UNKNOWN, Verdict
-from harness.history.event_types.application import TrafficSeen, UnrecordedTrafficSeen
 from harness.history.events import Evicted
 from harness.history.recorded import Recorded
 from harness.history.schema.exemptions import ANOMALY, Excuse, exempt
 from harness.history.schema.reasons import Reason
+from harness.plugins.applications.history.application import TrafficSeen, UnrecordedTrafficSeen
 from harness.wording.sentences import format_count
 
 MAX_LISTED_NAMES = 3  # commands or connections in a message; the evidence has more

@@ -10,10 +10,10 @@ from harness.account.intervals import Window
 from harness.account.outages import Outage
 from harness.account.shards import Shards
 from harness.account.write_outages import WriteOutages
-from harness.history.event_types.application import DriverCalled
-from harness.history.event_types.client_activity import HALF_OPEN
 from harness.history.event_types.observations import ACCESS, LOGIN, OPERATIONS, TIMING, BlindSpot
 from harness.history.recorded import Recorded
+from harness.plugins.applications.history.application import DriverCalled
+from harness.plugins.applications.history.client_activity import HALF_OPEN
 
 
 def could_hide_outage(

@@ -11,10 +11,10 @@ from harness.checkers.deadlines import Deadline, max_recovery_of
 from harness.checkers.findings import Findings
 from harness.checkers.health.stalls import Stalls
 from harness.checkers.verdict import UNKNOWN, Verdict
-from harness.history.event_types.application import TrafficSeen
 from harness.history.events import Difference, ReplicasCompared
 from harness.history.recorded import Recorded
 from harness.history.schema.exemptions import Excuse, exempt
+from harness.plugins.applications.history.application import TrafficSeen
 from harness.violations import TYPES
 from harness.wording.sentences import format_count, replicas_match
 

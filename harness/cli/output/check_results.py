@@ -11,7 +11,9 @@ from harness.cli.output.differences import difference_lines, differences_of
 from harness.cli.output.rows import Row, labelled, print_rows, unwrapped
 from harness.cli.output.screen import Line, copyable_line, paragraph
 from harness.history.results import NOT_TESTED, Verdict
-from harness.judging.application_result import (
+from harness.judging.basis import shown_basis
+from harness.manual import with_installed_pages
+from harness.plugins.applications.checking.result import (
     check_result,
     finding_of,
     further_possible_of,
@@ -20,8 +22,6 @@ from harness.judging.application_result import (
     result_name,
     with_guide,
 )
-from harness.judging.basis import shown_basis
-from harness.manual import with_installed_pages
 from harness.printing import Styled
 from harness.verdicts import VERDICT_NAMES
 from harness.violations.harm import format_harm_counts, harm_order

@@ -218,7 +218,7 @@ def _format_verdict_totals(rows: Sequence[Row]) -> str:
     counts = ", ".join(f"{verdicts.count(word)} {word}" for word in dict.fromkeys(sorted(verdicts)))
     labels = Counter(row.results.application.label for row in rows if row.results.application)
     if labels:  # only runs have applications, and importing their code would slow down files
-        from harness.judging.application_result import format_result_counts
+        from harness.plugins.applications.checking.result import format_result_counts
 
         counts += format_result_counts(labels)
     return f"{len(rows)} histories: {counts}"

@@ -24,14 +24,14 @@ from harness.cli.output.rows import Row, labelled
 from harness.history.record import SET_BY_HARNESS, RunRecord
 from harness.history.results import NOT_TESTED, PrincipalResult, Results, Verdict, ViolationRecord
 from harness.history.schema.exemptions import Excuse, exemption_clauses
-from harness.judging.application_result import (
+from harness.judging.impact import lost_of_acknowledged
+from harness.manual import with_installed_pages
+from harness.plugins.applications.checking.result import (
     TIME_TO_RECOVER,
     further_possible_of,
     possible_of,
     warning_text,
 )
-from harness.judging.impact import lost_of_acknowledged
-from harness.manual import with_installed_pages
 from harness.report import scope
 from harness.report.pass_rule import describe_requirements
 from harness.report.run_summary import Summary

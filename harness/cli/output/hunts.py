@@ -25,8 +25,8 @@ from harness.cli.output.differences import (
 from harness.cli.output.screen import closing_block, copyable_line, labelled_rows, paragraph
 from harness.cli.output.text import LiveLine
 from harness.errors import HarnessError
-from harness.judging.application_result import format_result_counts
 from harness.judging.baseline import bug_name
+from harness.plugins.applications.checking.result import format_result_counts
 from harness.printing import Styled, command_line, display_path, echo
 from harness.results import Run
 from harness.violations.harm import format_harm_counts, harm_label

@@ -31,9 +31,9 @@ from harness.errors import HarnessError, Interrupted
 from harness.history.record import RunRecord
 from harness.history.results import Results
 from harness.inputs import user_errors as users_code
-from harness.judging.application_result import format_result_counts, guide_of, with_guide
 from harness.judging.baseline import BaselineOutcome, Gate, read_baseline
 from harness.judging.headline import accepted_losses
+from harness.plugins.applications.checking.result import format_result_counts, guide_of, with_guide
 from harness.printing import COLOUR, command_line, display_path, echo, echo_json
 from harness.report.junit import Suite, write_junit
 from harness.report.pass_rule import describe_gate, describe_requirements

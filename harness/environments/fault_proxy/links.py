@@ -11,13 +11,13 @@ from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass
 from typing import Any, Final
 
-from harness.environments.fault_proxy.refusals import RefusalRecorder
-from harness.environments.fault_proxy.sides import AppProcess, Sides
-from harness.environments.fault_proxy.tls import TlsTerminator
 from harness.environments.ports import LOOPBACK
 from harness.host import Address
 from harness.inputs.addresses import format_server_address, is_socket
 from harness.native._core import SEGMENT_BYTES, SEND_BUFFER_BYTES, Traffic
+from harness.plugins.applications.proxy.refusals import RefusalRecorder
+from harness.plugins.applications.proxy.sides import AppProcess, Sides
+from harness.plugins.applications.proxy.tls import TlsTerminator
 
 BACKLOG: Final = 512
 ACCEPT_RETRY_S: Final = 1.0

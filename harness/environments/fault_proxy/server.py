@@ -34,16 +34,16 @@ from functools import partial
 from socket import socket
 from typing import Any
 
-from harness.environments.fault_proxy.applications import ApplicationPorts
 from harness.environments.fault_proxy.callers import identify_caller, is_caller_connected
-from harness.environments.fault_proxy.hanging import HangingConnects
 from harness.environments.fault_proxy.links import AcceptHandler, Flow, Link, Pair, Port
-from harness.environments.fault_proxy.liveness import Liveness
-from harness.environments.fault_proxy.refusals import RefusalRecorder
-from harness.environments.fault_proxy.sides import Side, Sides
 from harness.environments.nodes import CLIENT, link_end_name, link_end_names
 from harness.environments.process_tree import ProcessTree
 from harness.native._core import Traffic
+from harness.plugins.applications.proxy.hanging import HangingConnects
+from harness.plugins.applications.proxy.liveness import Liveness
+from harness.plugins.applications.proxy.ports import ApplicationPorts
+from harness.plugins.applications.proxy.refusals import RefusalRecorder
+from harness.plugins.applications.proxy.sides import Side, Sides
 
 COUNTERS = ("passed", "held_total", "delayed", "held_now", "dropped")
 CALLER_POLL_S = 0.005

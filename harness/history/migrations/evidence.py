@@ -9,10 +9,10 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import NamedTuple
 
-from harness.history.event_types.application import DriverCalled, TrafficSeen
-from harness.history.event_types.client_activity import ClientActivity
-from harness.history.event_types.session_continuity import SessionContinuity
 from harness.history.events import Ended, Events, FaultBegan
+from harness.plugins.applications.history.application import DriverCalled, TrafficSeen
+from harness.plugins.applications.history.client_activity import ClientActivity
+from harness.plugins.applications.history.session_continuity import SessionContinuity
 
 
 class MissingEvidence(NamedTuple):

@@ -1,5 +1,5 @@
 // Records the traffic between applications and servers in a file of frames. The format is described
-// in `harness/redis/application/recording/frames.py`.
+// in `harness/plugins/applications/recording/frames.py`.
 //
 // The proxy passes in complete requests and replies, and the recorder redacts their passwords. It
 // also records when a reply has been delivered to the application, because a fault can delay or

@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 from harness.db import Database, MovesSlots
-from harness.environments import private_hosts
 from harness.environments.protocol import Environment
 from harness.environments.real import RealTimeEnvironment
 from harness.errors import UsageError
+from harness.plugins.applications.proxy import private_hosts
 
 
 def needs_fixed_address(target: Database) -> bool:

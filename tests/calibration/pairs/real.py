@@ -6,11 +6,11 @@ import shlex
 import sys
 from pathlib import Path
 
-from harness.redis.application.workload import Application
-from harness.redis.checkers.client_cache import STALE_CACHE_VALUE
-from harness.redis.differential import scratch_rounds, triage
-from harness.redis.differential.actions import Action, action
-from harness.redis.differential.rounds import RoundPlan
+from harness.plugins.applications.checking.drivers.client_cache import STALE_CACHE_VALUE
+from harness.plugins.applications.workload import Application
+from harness.plugins.fuzzers.differential import scratch_rounds, triage
+from harness.plugins.fuzzers.differential.actions import Action, action
+from harness.plugins.fuzzers.differential.rounds import RoundPlan
 from tests.calibration.pairs.variant import fails
 from tests.conftest import ROOT, require_server_binary
 from tests.support.managed.service import Failover, managed_service

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from harness.redis.blocking.wakeup import WakeupExecutor
-from harness.redis.blocking.workload import Blocking
+from harness.plugins.fuzzers.blocking.wakeup import WakeupExecutor
+from harness.plugins.fuzzers.blocking.workload import Blocking
 from targets.replicated.cluster import Cluster
 from tests.calibration.pairs.variant import fails
 from tests.conftest import require_server_binary

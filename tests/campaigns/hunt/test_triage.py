@@ -13,7 +13,6 @@ from msgspec.structs import replace
 from harness.campaigns.clues import Clues, catalogue_of, clues_of
 from harness.campaigns.engine import IN_PROCESS
 from harness.campaigns.hunt import campaign, page
-from harness.campaigns.hunt.avoidance import avoided_in
 from harness.campaigns.hunt.campaign import LOG, STATE, Minimized, RunEntry
 from harness.campaigns.hunt.gaps import unknown_reason
 from harness.campaigns.hunt.groups import FailureGroups
@@ -27,7 +26,8 @@ from harness.history.event_types.differential import Mismatch, MismatchFound
 from harness.history.server_logs.crash_reports import find_crashes
 from harness.history.server_logs.logged_errors import logged_errors
 from harness.judging.violations import violations
-from harness.redis.differential.checker import CHECKS, NoMismatches
+from harness.plugins.fuzzers.differential.checker import CHECKS, NoMismatches
+from harness.plugins.fuzzers.hunts.avoidance import avoided_in
 from harness.spec import Spec
 from targets.replicated.expected_failures import COMPARISONS
 from tests.support.runs.clues import checked_clues, redis_8_run

@@ -4,8 +4,8 @@ import pytest
 
 from harness.checkers.durability.interference import UnrecordedTraffic, excuse_interference
 from harness.checkers.verdict import UNKNOWN, Verdict
-from harness.history.event_types.application import UnrecordedTrafficSeen
 from harness.history.schema.reasons import Reason
+from harness.plugins.applications.history.application import UnrecordedTrafficSeen
 from tests.support.timelines import timeline
 
 

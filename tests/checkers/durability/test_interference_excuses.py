@@ -3,11 +3,11 @@
 import pytest
 
 from harness.checkers.verdict import Verdict
-from harness.history.event_types.application import TrafficSeen, UnrecordedTrafficSeen
 from harness.history.events import Crashed, Evicted
 from harness.history.results import StrictResult
 from harness.history.schema.exemptions import Excuse, exempt
 from harness.history.schema.reasons import Reason
+from harness.plugins.applications.history.application import TrafficSeen, UnrecordedTrafficSeen
 from tests.support.judged_runs import ELEMENTS, INVALID, UNKNOWN, VALID, HandMadeRun, set_run
 from tests.support.replicated_runs import compare_replicas, decided, judge_with, returning
 

@@ -4,9 +4,9 @@ import pytest
 
 from harness.checkers.health.availability import Availability
 from harness.generators import seconds
-from harness.history.event_types.application import DriverCalled
 from harness.history.event_types.observations import ACCESS, LOGIN, OPERATIONS, TIMING, BlindSpot
 from harness.history.events import Healed
+from harness.plugins.applications.history.application import DriverCalled
 from tests.support.timelines import timeline
 
 

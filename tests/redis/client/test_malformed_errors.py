@@ -14,10 +14,10 @@ from harness.errors import Unreachable, UsageError
 from harness.history import Op
 from harness.history.files import LINE_BYTES_MAX, encode
 from harness.host import Address
+from harness.plugins.applications.proxy.redirections import AddressRewriter
 from harness.redis import discovery as docker
 from harness.redis.client import Credentials, RedisConnection, connection, parsers
 from harness.redis.probes import cluster_topology
-from harness.redis.redirections import AddressRewriter
 from harness.redis.resp import error_text
 from harness.topology import SLOTS
 from targets.replicated.client_discovery import ClusterDiscovery

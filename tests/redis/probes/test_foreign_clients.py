@@ -20,12 +20,12 @@ import redis
 
 from harness import pipeline
 from harness.environments.ports import PortReservations
-from harness.history.event_types.application import TrafficSeen, UnrecordedTrafficSeen
 from harness.history.files import read_history
 from harness.history.recorded import Recorded
 from harness.history.results import Results
 from harness.history.schema.reasons import Reason
-from harness.redis.probes.bypass import BypassProbe
+from harness.plugins.applications.history.application import TrafficSeen, UnrecordedTrafficSeen
+from harness.plugins.applications.running.bypass import BypassProbe
 from harness.results import plan_run
 from harness.spec import Spec
 from tests.support.conditions import wait_until

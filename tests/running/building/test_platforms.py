@@ -6,10 +6,10 @@ from pathlib import Path
 import pytest
 
 from harness.cli import doctor
-from harness.environments.fault_proxy.hanging import can_hang
 from harness.environments.preload import control
 from harness.errors import USE_LINUX, UsageError
 from harness.nemesis import partition
+from harness.plugins.applications.proxy.hanging import can_hang
 from harness.running.building.assembly import assemble
 from harness.testing.options import spec_from_options
 

@@ -9,9 +9,9 @@ from harness.history import events
 from harness.history.events import Primaries
 from harness.history.operations import History
 from harness.history.recorded import Recorded
+from harness.plugins.applications.models.recorded import RecordedCommands
 from targets.engine.frozen_state import copy_value
-from targets.engine.models.recorded import RecordedCommands
-from tests.redis.application.recording.recording_builder import MS
+from tests.plugins.applications.recording.recording_builder import MS
 from tests.support.application.histories import application
 from tests.support.application.traced_server import Server
 

@@ -8,7 +8,7 @@ from typing import Any
 from harness.checkers.verdict import Verdict
 from harness.history.operations import History, Op
 from harness.history.recorded import Recorded
-from harness.redis.application.workload import Application
+from harness.plugins.applications.workload import Application
 from harness.workloads.base import WorkloadOptions
 from tests.support.server_histories import ServerWithClients
 

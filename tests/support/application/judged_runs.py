@@ -1,11 +1,11 @@
 """Hand-made runs of an application or a client library, for the tables of excuses."""
 
-from harness.history.event_types.application import ApplicationEnded, Epoch, TrafficSeen
-from harness.history.event_types.client_activity import ClientActivity, ItemSummary
-from harness.history.event_types.lock_usage import LockUsage
 from harness.history.events import Primaries
 from harness.history.operations import Position
-from harness.judging.application_result import check_result
+from harness.plugins.applications.checking.result import check_result
+from harness.plugins.applications.history.application import ApplicationEnded, Epoch, TrafficSeen
+from harness.plugins.applications.history.client_activity import ClientActivity, ItemSummary
+from harness.plugins.applications.history.lock_usage import LockUsage
 from tests.support.application.histories import BEGAN_MS, MS
 from tests.support.judged_runs import INVALID, UNKNOWN, VALID
 from tests.support.redis_plugin.judged_runs import RedisRun, assert_exit_code

@@ -11,9 +11,9 @@ from typing import Any
 from redis.asyncio import Redis, RedisCluster, Sentinel
 
 from harness.environments.protocol import ServesApplications
-from harness.redis.application.recording import frames
-from harness.redis.application.recording.frames import Frame
-from harness.redis.faults.proxy_commands import send_command_table
+from harness.plugins.applications.faults.proxy_commands import send_command_table
+from harness.plugins.applications.recording import frames
+from harness.plugins.applications.recording.frames import Frame
 from harness.running.building.assembly import assemble
 from harness.spec import Spec
 

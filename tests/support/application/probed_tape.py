@@ -6,10 +6,10 @@ from dataclasses import dataclass
 
 import pytest
 
-from harness.redis.application.recording import frames
-from harness.redis.application.recording.frames import Frame
-from harness.redis.application.recording.positions import EpochLog
-from tests.redis.application.recording.recording_builder import Tape, bulk
+from harness.plugins.applications.recording import frames
+from harness.plugins.applications.recording.frames import Frame
+from harness.plugins.applications.recording.positions import EpochLog
+from tests.plugins.applications.recording.recording_builder import Tape, bulk
 
 WITH_AND_WITHOUT_POSITIONS = pytest.mark.parametrize(
     "measured", [pytest.param(True, id="positions"), pytest.param(False, id="fallback")]

@@ -8,7 +8,7 @@ from harness.checkers.replication.replies import WellFormedReplies
 from harness.history import events
 from harness.history.operations import History
 from harness.history.recorded import Recorded
-from harness.redis.application.workload import Application
+from harness.plugins.applications.workload import Application
 from harness.workloads.base import WorkloadOptions
 
 QUEUED = b"+QUEUED\r\n"

@@ -13,15 +13,15 @@ from harness.history.events import Primaries
 from harness.history.operations import History
 from harness.history.record import EnvironmentInfo, RunRecord, TargetInfo
 from harness.history.recorded import Recorded
-from harness.redis.application.recording import frames
-from harness.redis.application.recording.positions import EpochLog
+from harness.plugins.applications.recording import frames
+from harness.plugins.applications.recording.positions import EpochLog
 from harness.redis.resp import encode
 from harness.spec import Spec
 from targets.engine.commands import COMMANDS
 from targets.engine.execution import Call
 from targets.engine.protocol import Context
 from targets.engine.state import State
-from tests.redis.application.recording.recording_builder import MS, Tape, bulk
+from tests.plugins.applications.recording.recording_builder import MS, Tape, bulk
 from tests.support.application.histories import application
 
 READS = {

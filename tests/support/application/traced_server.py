@@ -6,8 +6,8 @@ import io
 import json
 import random
 
-from harness.redis.application.recording import frames
-from harness.redis.application.recording.monitor import Monitor
+from harness.plugins.applications.recording import frames
+from harness.plugins.applications.recording.monitor import Monitor
 from harness.redis.resp import Error, encode
 from targets.engine.commands import COMMANDS
 from targets.engine.execution import Call
@@ -15,7 +15,7 @@ from targets.engine.lua import functions
 from targets.engine.protocol import Context
 from targets.engine.state import State
 from targets.engine.table import merged
-from tests.redis.application.recording.recording_builder import MS
+from tests.plugins.applications.recording.recording_builder import MS
 from tests.support.application.probed_tape import ProbedTape
 from tests.support.application.recordings import check_recording
 

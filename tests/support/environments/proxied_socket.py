@@ -9,8 +9,8 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from harness.native._core import Traffic
+from harness.plugins.applications.faults.proxy_commands import rows_of
 from harness.redis.command_table import COMMANDS
-from harness.redis.faults.proxy_commands import rows_of
 from harness.redis.resp import pack
 
 FULL_PROBE, SHORT_PROBE = pack([b"INFO"]), pack([b"INFO", b"replication"])

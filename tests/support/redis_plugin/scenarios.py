@@ -8,7 +8,7 @@ from typing import Any
 import msgspec
 
 from harness.history import Op
-from harness.redis.history.dialogues import HANG_UP, Step, StepResult, Transcript
+from harness.plugins.fuzzers.dialogues.history import HANG_UP, Step, StepResult, Transcript
 from tests.support.history_builders import MS
 
 BEGIN, DURATION = 1000 * MS, 1000 * MS

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from harness.redis.blocking.records import Value, Waiter, WaiterResult
+from harness.plugins.fuzzers.blocking.records import Value, Waiter, WaiterResult
 
 LIST = {"0@a": Value("list", ("e",))}
 POP, WATCH = Waiter("BLPOP @a 0"), Waiter("WATCH @a")

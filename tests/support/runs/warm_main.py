@@ -8,10 +8,10 @@ from harness.testing import warm_server
 
 # Besides those of simulated runs.
 MODULES = (
-    "harness.cli.background",
+    "harness.plugins.applications.cli.background",
     "harness.cli.check",
-    "harness.cli.down",
-    "harness.cli.up",
+    "harness.plugins.applications.cli.down",
+    "harness.plugins.applications.cli.up",
     "harness.cli.verifying_replay",
     "harness.environments.external",
     "harness.environments.local",

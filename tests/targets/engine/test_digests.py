@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 
+from harness.plugins.applications.models.recorded import RecordedCommands
 from harness.redis.version import Version
 from targets.engine.history_encoding import shorten_reply_string
-from targets.engine.models.recorded import RecordedCommands
 
 # The reply of Redis 8.8.0 to DIGEST for the value `bytes(range(n))`, by n.
 DIGESTS = {

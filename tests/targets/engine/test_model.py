@@ -17,11 +17,11 @@ from harness.history import History, Op
 from harness.history.columns import freeze
 from harness.models.base import INCONSISTENT
 from harness.pipeline import execute as execute_run
-from harness.redis.generation.docs import CommandDoc, read_docs
+from harness.plugins.fuzzers.commands.generator import LONG_TTLS, CommandGenerator
+from harness.plugins.fuzzers.commands.values import KEYS_PER_KIND
+from harness.plugins.fuzzers.generation.docs import CommandDoc, read_docs
 from harness.redis.resp import to_resp2
 from harness.redis.version import Version
-from harness.redis.workloads.command_generator import LONG_TTLS, CommandGenerator
-from harness.redis.workloads.command_values import KEYS_PER_KIND
 from harness.results import plan_run
 from harness.spec import Spec
 from targets.engine.commands import COMMANDS as TABLE

@@ -6,10 +6,10 @@ from collections import Counter
 import pytest
 
 from harness.models.base import INCONSISTENT
+from harness.plugins.applications.models.recorded import RecordedCommands
 from harness.redis.history.recorded_commands import RecordedCommand
 from targets.engine.models.base import alternatives
 from targets.engine.models.blocking_commands import single_key_variants
-from targets.engine.models.recorded import RecordedCommands
 from targets.engine.models.replies import renormalize_reply
 from targets.engine.models.sequential import TIME_MS, CommandModel
 from tests.support.command_shapes import KEYS, RandomCommands

@@ -5,10 +5,10 @@ from __future__ import annotations
 import pytest
 
 from harness.history.columns import freeze
-from harness.redis.application.recording.replies import to_resp2_shape
+from harness.plugins.applications.models.recorded import RecordedCommands
+from harness.plugins.applications.recording.replies import to_resp2_shape
 from harness.redis.history.recorded_commands import RecordedCommand
 from harness.redis.resp import decode
-from targets.engine.models.recorded import RecordedCommands
 from tests.support.live_redis import Redis, redis_server
 
 pytestmark = pytest.mark.real

@@ -23,7 +23,7 @@ from tests.support.exploration import seeds, soak
 from tests.targets.memorydb_py.logs import AZS
 
 # `blocking` and `differential` refuse the reference.
-# tests/redis/application/test_shop.py runs an application on it.
+# tests/plugins/applications/test_shop.py runs an application on it.
 NEED_REAL_SERVERS = {"application", "blocking", "differential"}
 WORKLOADS = sorted(set(registry.names("harness.workloads")) - NEED_REAL_SERVERS)
 NEMESES = ("partition", "kill", "pause", "failover", "all")

@@ -1,0 +1,1 @@
+"""Runs a user's application or client library, records its commands, and checks them."""

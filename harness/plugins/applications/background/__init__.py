@@ -1,0 +1,1 @@
+"""A running database with faults, for `harness up` and the pytest fixtures."""

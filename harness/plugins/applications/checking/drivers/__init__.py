@@ -1,0 +1,1 @@
+"""The checks of a client library, which compare its callers' calls with its traffic."""

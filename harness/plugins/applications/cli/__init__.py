@@ -1,0 +1,1 @@
+"""The commands of a background database, and the options for applications."""

@@ -1,0 +1,1 @@
+"""The faults that act only on an application's connections."""

@@ -1,0 +1,1 @@
+"""The model that predicts the replies to an application's recorded commands."""

@@ -1,0 +1,1 @@
+"""The parts of the fault proxy through which applications connect."""

@@ -1,0 +1,1 @@
+"""What reports and the terminal say about an application."""

@@ -1,0 +1,1 @@
+"""The workloads that fuzz Redis's commands, with their generators and checks."""

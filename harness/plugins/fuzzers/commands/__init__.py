@@ -1,0 +1,1 @@
+"""The workload `commands`: random commands, whose replies a model checks."""

@@ -1,0 +1,1 @@
+"""The workload `dialogues`: random scenarios of several connections."""

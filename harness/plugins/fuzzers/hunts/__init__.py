@@ -1,0 +1,1 @@
+"""What a hunt carries from one run of a fuzzer to the next."""

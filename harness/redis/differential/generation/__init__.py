@@ -1,8 +1,0 @@
-"""Generates commands from a server's COMMAND DOCS, without a model of their effects."""
-
-from harness.redis.differential.generation.grammar import Grammar, query_grammar
-from harness.redis.differential.generation.round import Round
-from harness.redis.differential.generation.scope import Command, Scope, Step
-from harness.redis.generation.scripts import inner_commands
-
-__all__ = ["Command", "Grammar", "Round", "Scope", "Step", "inner_commands", "query_grammar"]
