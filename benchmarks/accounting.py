@@ -10,8 +10,6 @@ or if more than two runs are unknown. Needs redis-server and Node.js, and instal
 with pip and npm.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import random

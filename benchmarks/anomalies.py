@@ -7,8 +7,6 @@ from `isolation.py`. Prints the reported anomaly, the length of its cycle, and t
 in-memory check with and without the anomaly.
 """
 
-from __future__ import annotations
-
 import argparse
 import time
 from collections.abc import Iterable, Sequence

@@ -25,8 +25,6 @@ CPU time of the two checks. The program's ledger counts missing items, and the h
 writes; one BullMQ job takes several writes. Needs Node.js, and installs the libraries with npm.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import os

@@ -12,8 +12,6 @@ Baselines are fixed because comparing with the previous commit lets small regres
 Porcupine is not used here: it needs a compiled driver, and takes a hundred times as long.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import gc

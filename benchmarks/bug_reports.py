@@ -10,8 +10,6 @@ The script needs Node.js, and installs each version with pip or npm into a separ
 The report redis-py-3560 also needs root, for `--env netns`.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import re

@@ -8,8 +8,6 @@ primary is killed. The exit code is 1 if the primary changed before that, or if 
 more than 1.5 times that of the empty database.
 """
 
-from __future__ import annotations
-
 import argparse
 import itertools
 import re

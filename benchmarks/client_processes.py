@@ -11,8 +11,6 @@ and 5 µs per operation to merge the histories. Two client processes reached 21,
 second, and clients in the harness process 17,593. More cores have not been measured.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import resource

@@ -9,8 +9,6 @@ The exit code is 1 if a command that takes under 10 ms requests a long lease, if
 over half a lease without one, or if a command has no working example in command_examples.py.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import gc

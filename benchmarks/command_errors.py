@@ -8,8 +8,6 @@ it, so that the run's verdict shows that it changed nothing. `--env local` uses 
 `redis-server`.
 """
 
-from __future__ import annotations
-
 import argparse
 import random
 import tempfile

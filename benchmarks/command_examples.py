@@ -1,7 +1,5 @@
 """The commands and data of command_costs.py."""
 
-from __future__ import annotations
-
 import random
 from collections import deque
 from collections.abc import Mapping, Sequence

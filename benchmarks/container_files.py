@@ -4,8 +4,6 @@ A violation changes the results of one or two removals of a valid history, so it
 of the valid files with these lines replaced.
 """
 
-from __future__ import annotations
-
 import itertools
 import json
 from collections.abc import Callable, Mapping, Sequence

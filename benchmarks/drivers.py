@@ -12,8 +12,6 @@ The published results use ten callers, two cores and Redis 7.0.15. redigo was bu
 which does not support Sentinel.
 """
 
-from __future__ import annotations
-
 import argparse
 import sys
 import tempfile

@@ -3,8 +3,6 @@
 `files.py` compares the cost of checking each shape with that of plain events.
 """
 
-from __future__ import annotations
-
 import csv
 import json
 from collections.abc import Callable, Iterable, Iterator

@@ -28,8 +28,6 @@ the medians and the peer's CPU time divided by that of the harness.
   which is `history` in its repository.
 """
 
-from __future__ import annotations
-
 import argparse
 import itertools
 import json

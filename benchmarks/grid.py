@@ -7,8 +7,6 @@ the time of a single-threaded check with the default budget, the memory growth, 
 With several seeds it shows the slowest run. Needs `.[bench]`.
 """
 
-from __future__ import annotations
-
 import argparse
 
 from histories import generate_register_history

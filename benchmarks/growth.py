@@ -7,8 +7,6 @@ are always busy, and checks use one thread. Porcupine is measured if PROGRAM is 
 otherwise recorded timings are used. Needs `.[bench]`.
 """
 
-from __future__ import annotations
-
 import argparse
 from pathlib import Path
 from typing import Any

@@ -4,8 +4,6 @@ A linearizable store is simulated: each operation takes effect at one instant wi
 The families of histories are those of published benchmarks and of Porcupine's own.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from dataclasses import dataclass, field
 from heapq import heappop, heappush

@@ -12,8 +12,6 @@ grouped by session.
 that it supports, and uses the checking time that AWDIT reports.
 """
 
-from __future__ import annotations
-
 import argparse
 import itertools
 import multiprocessing

@@ -7,8 +7,6 @@ table cell shows CPU microseconds per operation, the operation count, and the ve
 valid. Above 50 µs it also names the slowest check. `--env local` uses a real `redis-server`.
 """
 
-from __future__ import annotations
-
 import argparse
 import multiprocessing
 import tempfile

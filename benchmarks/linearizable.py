@@ -8,8 +8,6 @@ says otherwise. PROGRAM is Porcupine's driver; without it, recorded timings are 
 `*`. `>` means that Porcupine exceeded 20 s or 8 GB. Needs `.[bench]`.
 """
 
-from __future__ import annotations
-
 import argparse
 import ctypes
 import statistics

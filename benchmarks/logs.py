@@ -8,8 +8,6 @@ active logs of 64 records, each followed by three or four readers. `kafka` has t
 in Maelstrom's format, on three logs that grow throughout. The register's values are unique.
 """
 
-from __future__ import annotations
-
 import argparse
 import itertools
 import random

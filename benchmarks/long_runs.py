@@ -8,8 +8,6 @@ process with an empty history cache. The table shows medians, and their ratios t
 `report STALE` has no stored results to reuse, so it checks the run first.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import shutil

@@ -8,8 +8,6 @@ fails only `global-invariants` is listed as `internal`, and does not count. The 
 without a bug, which must be valid. A run takes about 12 s of CPU time.
 """
 
-from __future__ import annotations
-
 import argparse
 import itertools
 import json

@@ -10,8 +10,6 @@ covers all of a system's processes. Needs redis-server and redis-benchmark on PA
 redis-server, redis-tools).
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import csv

@@ -8,8 +8,6 @@ latency before and during it, and the maximum latency. The bound for that maximu
 times the earlier p99, whichever is greater.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import random

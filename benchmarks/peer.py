@@ -4,8 +4,6 @@ peer = Porcupine("porcupine-driver")
 peer.check(generate_register_history(1000, 5), threads=1)
 """
 
-from __future__ import annotations
-
 import os
 import subprocess
 import tempfile

@@ -6,8 +6,6 @@ each resulting cycle is forbidden by a new clause until the graph is acyclic. `u
 this checker as a baseline.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Sequence
 from itertools import combinations, pairwise

@@ -8,8 +8,6 @@ timings are recorded: individually for the key-value histories and slowest etcd 
 overall median for the rest.
 """
 
-from __future__ import annotations
-
 import argparse
 import math
 import statistics

@@ -6,8 +6,6 @@ redis-benchmark, which must be on PATH, alternates between two running servers, 
 and one without.
 """
 
-from __future__ import annotations
-
 import argparse
 import contextlib
 import os

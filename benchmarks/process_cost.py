@@ -1,7 +1,5 @@
 """Measures the CPU time and memory of whole processes, each with an empty cache."""
 
-from __future__ import annotations
-
 import os
 import resource
 import statistics

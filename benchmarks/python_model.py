@@ -8,8 +8,6 @@ for a valid history and for one with a stale read. Building the input is not tim
 median CPU times of alternating rounds and their ratio. Needs `.[bench]`.
 """
 
-from __future__ import annotations
-
 import argparse
 import statistics
 import time

@@ -12,8 +12,6 @@ was executed, but never followed by line 15. An exception handler that never ran
 It needs SlipCover, from the extra `test`. Tracing with coverage.py makes runs several times slower.
 """
 
-from __future__ import annotations
-
 import argparse
 import ast
 import importlib.util

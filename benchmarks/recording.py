@@ -7,8 +7,6 @@ without recording. Prints the proxy's median CPU time per request and its final 
 redis-server and redis-benchmark on PATH (Debian: redis-server, redis-tools).
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import statistics

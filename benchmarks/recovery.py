@@ -6,8 +6,6 @@ Three log replicas, a node and the snapshotter run as real processes. For compar
 also recovers from the whole log, without snapshots.
 """
 
-from __future__ import annotations
-
 import argparse
 import contextlib
 import subprocess

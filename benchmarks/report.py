@@ -11,8 +11,6 @@ rendering completes, and `busy` is the main thread's CPU time until then. The ot
 longest blocking task of each action in CPU ms. Load from other processes affects only `drawn`.
 """
 
-from __future__ import annotations
-
 import argparse
 import heapq
 import json

@@ -7,8 +7,6 @@ writes should resume within 300 ms. After losing the primary, the bound is the s
 jitter and one election.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import tempfile

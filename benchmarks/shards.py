@@ -8,8 +8,6 @@ to one shard. All processes share the CPUs, so only disk-bound work can scale. N
 on PATH (Debian: redis-tools).
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import csv

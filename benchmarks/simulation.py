@@ -19,8 +19,6 @@ as in a hunt, so imports are not timed. The workers alternate after every run, a
 new seeds. The option can be repeated.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import json

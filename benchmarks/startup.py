@@ -9,8 +9,6 @@ of twenty short simulated runs, and needs pytest in both installations. `--sourc
 both source trees from scratch, which takes minutes and needs cmake and nanobind.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import os

@@ -6,8 +6,6 @@ Each round starts one member with the supervisor and one without, and sends sequ
 every put is synced separately. The CPU time includes start-up and the supervisor itself.
 """
 
-from __future__ import annotations
-
 import argparse
 import contextlib
 import http.client

@@ -10,8 +10,6 @@ Rounds of four variants alternate against one redis-server, with concurrency 20 
 Prints the median operations per second of each variant, and their ratios.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import random

@@ -12,8 +12,6 @@ the slowest check, and memory growth. `--solver` also checks the serializable hi
 solver (`polygraph.py`), for at most a minute each.
 """
 
-from __future__ import annotations
-
 import argparse
 import bisect
 import itertools

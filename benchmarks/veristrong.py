@@ -4,8 +4,6 @@ The histories are in dbcop's binary format, and their transactions write a value
 The harness reads each converted to AWDIT's text format. `files.py` has the command line.
 """
 
-from __future__ import annotations
-
 import random
 import re
 import signal

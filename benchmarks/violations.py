@@ -4,8 +4,6 @@
 a short sequence of operations by an additional client, while the other clients are idle.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import NamedTuple

@@ -5,8 +5,6 @@ If the user's folder comes first on the search path, as with `python -m pytest` 
 name of the distribution, which is unlikely to be shadowed.
 """
 
-from __future__ import annotations
-
 import sys
 from importlib.machinery import PathFinder
 from importlib.util import module_from_spec

@@ -1,7 +1,5 @@
 """The Sphinx configuration: `python -m sphinx -W docs build/site` also checks the links."""
 
-from __future__ import annotations
-
 import re
 
 from sphinx.application import Sphinx

@@ -3,8 +3,6 @@
 The command-line modules are imported inside `main`, so that Ctrl-C during the import is handled.
 """
 
-from __future__ import annotations
-
 import contextlib
 import gc
 import os

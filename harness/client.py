@@ -1,7 +1,5 @@
 """The client interface: how the abstract operations of a workload reach a database."""
 
-from __future__ import annotations
-
 import reprlib
 from collections.abc import Mapping
 from dataclasses import dataclass, field

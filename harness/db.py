@@ -8,8 +8,6 @@ default. It is registered in the entry point group `harness.targets`, or named a
 so that an unsupported fault is rejected before the run instead of wasting it.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import itertools

@@ -13,8 +13,6 @@
 Incorrect behaviour of the system under test is reported as a verdict, never as an exception.
 """
 
-from __future__ import annotations
-
 import contextlib
 import re
 from collections.abc import Iterator

@@ -18,8 +18,6 @@ that ends or alternates (`Phases`, or `AnyOf` over the same workers).
 Modelled on jepsen.generator (https://github.com/jepsen-io/jepsen, generator.clj).
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Final, Protocol

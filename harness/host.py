@@ -8,8 +8,6 @@ cut. Files can only be appended to or truncated, because overwrites can be lost 
 Killing a process never exposes a missing fsync, since the kernel retains the written data.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import errno

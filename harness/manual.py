@@ -4,8 +4,6 @@ A message cites a page as in "see docs/guides/ci.md". Stored results keep that f
 move between machines. The terminal shows the path of the installed page instead.
 """
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 from typing import Final

@@ -6,8 +6,6 @@ marks that each run reaches, so a mark that no run reaches shows untested code. 
 marks also act as failpoints that trigger faults.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 

@@ -9,8 +9,6 @@ could not distinguish our own colours and line breaks from those in a value. `ec
 a line in parts, and adds the colours and the line break itself.
 """
 
-from __future__ import annotations
-
 import re
 import shlex
 from collections.abc import Iterable

@@ -12,8 +12,6 @@ fault or one client therefore does not change the random choices of the others. 
 - `link/n1>n2`, `disk/n1`, `process/n1/2`: the components of a simulation.
 """
 
-from __future__ import annotations
-
 import random
 
 

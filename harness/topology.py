@@ -4,8 +4,6 @@ A key belongs to one of 16384 slots, as in Redis Cluster, and each slot to one s
 without slots has one shard with all of them.
 """
 
-from __future__ import annotations
-
 import itertools
 from binascii import crc_hqx
 from collections.abc import Iterable, Sequence

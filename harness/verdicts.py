@@ -5,8 +5,6 @@ Unknown is worse than valid, because it may hide a violation. Exit codes of 130 
 there is no verdict. click's exit codes are not used, because its 1 and 2 have other meanings.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from enum import StrEnum
 from typing import Final, Literal

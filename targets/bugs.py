@@ -4,8 +4,6 @@ An enabled bug replaces one method, and calls `hit` whenever it deviates from th
 count distinguishes a bug that was never triggered from one that the harness missed.
 """
 
-from __future__ import annotations
-
 import functools
 import re
 from collections.abc import Callable, Iterable, Mapping

@@ -1,7 +1,5 @@
 """The search space of `harness hunt` for a replicated database whose internals are unknown."""
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Mapping, Sequence
 from typing import Any, Final

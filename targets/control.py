@@ -1,7 +1,5 @@
 """The harness's admin connections to a target's nodes, which bypass network faults."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections import Counter

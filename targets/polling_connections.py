@@ -5,8 +5,6 @@ change a server keep their own connections: on an open connection, a paused serv
 command long after its timeout.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Sequence
 from typing import Any, Final

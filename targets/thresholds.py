@@ -3,8 +3,6 @@
 `targets.memorydb_py.thresholds` explains thresholds, and adds those of the reference MemoryDB.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from typing import NamedTuple
 

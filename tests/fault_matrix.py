@@ -11,8 +11,6 @@ It needs the same as CI: root, nftables, Debian's dockerd and sshd. The environm
 parallel, which takes about half an hour.
 """
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

@@ -26,8 +26,6 @@ unit tests (`support/forced_conditions.py`). A second run with the same folder c
 again, and tests only the survivors.
 """
 
-from __future__ import annotations
-
 import argparse
 import contextlib
 import json

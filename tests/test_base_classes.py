@@ -1,7 +1,5 @@
 """Targets and workloads inherit from `Database` and `Workload`, and lose no check by doing so."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

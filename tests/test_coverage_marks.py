@@ -1,7 +1,5 @@
 """Coverage marks: `sometimes(...)` calls, which record that a run reached a place in the code."""
 
-from __future__ import annotations
-
 import ast
 import contextlib
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The `Database` interface: a store that does not speak RESP, and the defaults of the class."""
 
-from __future__ import annotations
-
 import ast
 import asyncio
 import re

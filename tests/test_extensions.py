@@ -6,8 +6,6 @@ plans, a report format, a two-shard target, a transaction log, a command engine,
 run phase.
 """
 
-from __future__ import annotations
-
 import gc
 import io
 from pathlib import Path

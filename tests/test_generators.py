@@ -1,7 +1,5 @@
 """Each generator combinator, run by the simulator of tests/support."""
 
-from __future__ import annotations
-
 import itertools
 from collections import Counter
 

@@ -1,7 +1,5 @@
 """A child process receives one interrupt when its lifeline ends."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """The files of the guide to managed services give the right results on imitations."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

@@ -1,7 +1,5 @@
 """Runs against a database that implements only `Client`; see docs/reference/workloads.md."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 from typing import Any

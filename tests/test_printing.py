@@ -1,7 +1,5 @@
 """Control characters in untrusted text are escaped before the text is printed."""
 
-from __future__ import annotations
-
 import ast
 import json
 import os

@@ -1,7 +1,5 @@
 """The pytest plugin in a sample project, with and without xdist."""
 
-from __future__ import annotations
-
 import re
 import shutil
 import subprocess

@@ -5,8 +5,6 @@ The tests compare histories. A client randomly chooses the kind of operation, th
 argument. Sequence numbers and values that depend on earlier replies are not random.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any

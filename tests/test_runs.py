@@ -1,7 +1,5 @@
 """Short end-to-end runs against real servers of each version."""
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import json

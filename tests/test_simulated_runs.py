@@ -1,7 +1,5 @@
 """End-to-end simulated runs of `redis-model`, including the writes that it retains and loses."""
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import json

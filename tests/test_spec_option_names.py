@@ -1,7 +1,5 @@
 """`Spec` takes the command line's names, with the same meaning as the pytest marker."""
 
-from __future__ import annotations
-
 import pytest
 
 from harness.errors import UsageError

@@ -1,7 +1,5 @@
 """Shards, slots and roles, and the routing of clients by keys."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any
 

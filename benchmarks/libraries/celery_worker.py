@@ -1,7 +1,5 @@
 """A Celery producer and a worker with late acknowledgements."""
 
-from __future__ import annotations
-
 import os
 from typing import Any
 

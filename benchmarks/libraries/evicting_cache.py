@@ -3,8 +3,6 @@
 A read is a `hit`, `cold` (not stored), `vanished` (stored, but absent) or `stale`.
 """
 
-from __future__ import annotations
-
 import random
 from typing import Any
 

@@ -7,8 +7,6 @@ A program adds jobs for $SECONDS. With $BACKLOG, it instead adds that many jobs 
 $WORKERS processes run them for at least $SECONDS.
 """
 
-from __future__ import annotations
-
 import json
 import multiprocessing
 import os

@@ -1,7 +1,5 @@
 """An RQ producer and worker. MemoryDB needs a hash tag in $RQ_KEY_PREFIX."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import redis

@@ -1,7 +1,5 @@
 """A stream's producer, and a consumer that rereads its pending entries after an error."""
 
-from __future__ import annotations
-
 import multiprocessing
 import os
 from typing import Any

@@ -3,8 +3,6 @@
 `docs/scripts/generate.py` writes `anomalies.md` and the pictures from this catalogue.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import Any, NamedTuple

@@ -5,8 +5,6 @@
 It needs a redis-server. `tests/redis/test_demo.py` fails if docs/images/demo.svg is out of date.
 """
 
-from __future__ import annotations
-
 import sys
 import tempfile
 from pathlib import Path

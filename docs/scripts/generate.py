@@ -6,8 +6,6 @@ Each generated part stands between `<!-- generated: NAME -->` and `<!-- end -->`
 be available on the machine (see `harness doctor`).
 """
 
-from __future__ import annotations
-
 import inspect
 import re
 import tomllib

@@ -6,8 +6,6 @@ It needs a redis-server and x86-64 Linux. The run is simulated, so the same serv
 same picture.
 """
 
-from __future__ import annotations
-
 import re
 import shlex
 import subprocess

@@ -3,8 +3,6 @@
 Every output renders the same `BlockedFailover`. Times are in ns.
 """
 
-from __future__ import annotations
-
 from collections.abc import Container, Iterable, Iterator, Sequence
 from itertools import groupby
 from typing import Final

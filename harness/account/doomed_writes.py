@@ -5,8 +5,6 @@ partition between the two that lasted until the promotion, or after the promotio
 if that primary saves nothing, restarted, and remained the primary. Times are in ns.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Final, NamedTuple
 

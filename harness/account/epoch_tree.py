@@ -7,8 +7,6 @@ The epochs come from the polls of the nodes (`polled_lineage`), or from the posi
 recorder of an application measures around each write.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterator, Sequence
 from typing import Final, NamedTuple

@@ -1,7 +1,5 @@
 """What each power failure of a run did to the files."""
 
-from __future__ import annotations
-
 from harness.account.faults import Faults
 from harness.history.event_types.damaged_files import FileDamaged
 from harness.history.fault_timeline import FaultSpan

@@ -1,7 +1,5 @@
 """Arithmetic on intervals of history time, in ns."""
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections.abc import Iterable, Iterator, Sequence
 

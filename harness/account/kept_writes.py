@@ -4,8 +4,6 @@ An isolated primary may acknowledge every write and lose them all. Its clients s
 systems are compared by these periods, in which a lost write counts as a failed one.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left, bisect_right
 from collections.abc import Iterator, Sequence
 from typing import NamedTuple

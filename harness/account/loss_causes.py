@@ -5,8 +5,6 @@ write. A migration of the write's slot copies the write into the lineage of anot
 lineage is silent, every event of the loss window is only a candidate.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterator, Sequence
 from itertools import product

@@ -4,8 +4,6 @@ A restart or a failover can lose only the writes since the primary last started,
 only those that the primary accepted while it was cut off.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Literal, NamedTuple
 

@@ -6,8 +6,6 @@ A timeout or an idle client proves nothing, so that time counts, except for a ti
 failover. Proven downtime between two lost writes does not. Times are in ns.
 """
 
-from __future__ import annotations
-
 import re
 from bisect import bisect_left
 from collections.abc import Iterator, Sequence

@@ -1,7 +1,5 @@
 """Which acknowledged writes are known to be lost."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import NamedTuple, Protocol, runtime_checkable

@@ -1,7 +1,5 @@
 """Which slots and nodes may have moved between which shards, and until when. Times are in ns."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Collection, Container
 from typing import Final, NamedTuple

@@ -4,8 +4,6 @@ An attempt observes the database at one unknown moment of its interval, so an ou
 Only the attempts inside gaps between successes are decoded. Times are in ns.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left, bisect_right
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field

@@ -5,8 +5,6 @@ primary reports a new id, and an offset only if it loaded a snapshot. No time co
 every bound is the time of a poll or of a fault, in ns.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 from itertools import groupby
 

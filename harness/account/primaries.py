@@ -3,8 +3,6 @@
 All times are in ns. `harness.account.promotions` combines both sources to date each promotion.
 """
 
-from __future__ import annotations
-
 from collections.abc import Hashable, Iterator, Sequence
 from itertools import chain, pairwise, repeat
 from typing import NamedTuple

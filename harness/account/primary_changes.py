@@ -1,7 +1,5 @@
 """Lists the promotions of a run, each with the request that caused it. Times are in ns."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection, Iterator
 from itertools import pairwise

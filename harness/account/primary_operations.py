@@ -1,7 +1,5 @@
 """The operations that built-in clients sent to the primary, and the outages that they show."""
 
-from __future__ import annotations
-
 from array import array
 from bisect import bisect_left
 from collections.abc import Callable, Collection, Sequence

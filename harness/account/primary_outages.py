@@ -1,7 +1,5 @@
 """When a primary was down, and which node replaced it. Times are in ns."""
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator

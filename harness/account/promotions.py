@@ -1,7 +1,5 @@
 """Reconstructs when each node became primary, from a history's roles, routing and faults."""
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from collections.abc import Container, Iterator
 from typing import Final, NamedTuple

@@ -4,8 +4,6 @@ A database that hides uncommitted writes, as MemoryDB does, delays exactly those
 classified at their invocation, because a slow read would overlap more writes whatever delayed it.
 """
 
-from __future__ import annotations
-
 from array import array
 from collections.abc import Callable, Collection, Sequence
 from typing import NamedTuple

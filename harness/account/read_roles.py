@@ -4,8 +4,6 @@ Only some clients query the role with each read; a driver does not. The routes o
 which node was the primary.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from harness.account.primaries import Primaries

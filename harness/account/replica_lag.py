@@ -3,8 +3,6 @@
 Times are in ns.
 """
 
-from __future__ import annotations
-
 from itertools import pairwise
 from typing import Final
 

@@ -1,7 +1,5 @@
 """The restarts that a run's faults caused or may have caused. Times are in ns."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import NamedTuple
 

@@ -1,7 +1,5 @@
 """What the faults and the servers' roles show about service, independently of any client."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Final, NamedTuple
 

@@ -3,8 +3,6 @@
 The history shows only that no success followed a fault, and not that the fault was the cause.
 """
 
-from __future__ import annotations
-
 from typing import Final, NamedTuple
 
 from harness.account.faults import Faults

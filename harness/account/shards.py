@@ -1,7 +1,5 @@
 """Which shard a key or a node belongs to."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from harness.history.events import SlotsSeen

@@ -4,8 +4,6 @@ Only the start of a stop is proven, and its end may include the restart. For per
 which a process was provably stopped, use `Faults.certainly_stopped`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import NamedTuple
 

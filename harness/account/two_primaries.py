@@ -1,7 +1,5 @@
 """When two primaries of one shard both served clients. Times are in ns."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 
 from harness.account.faults import Faults

@@ -1,7 +1,5 @@
 """The write outages of a run, in the whole database, in each shard and for each client."""
 
-from __future__ import annotations
-
 from bisect import bisect_left, bisect_right
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace

@@ -1,7 +1,5 @@
 """Extracts the facts by which a hunt recognizes one bug behind different violations."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Collection, Mapping, Sequence
 from functools import lru_cache

@@ -4,8 +4,6 @@ A campaign generates its jobs deterministically. To resume it, the engine theref
 same jobs again and skips those that the journal lists as completed.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Container, Iterator
 from concurrent.futures import FIRST_COMPLETED, Future, wait
 from dataclasses import dataclass

@@ -4,8 +4,6 @@ Both are heuristics for grouping. They affect no verdict, and a run's report sho
 A baseline may accept a known bug, so `follows_from` attributes a violation to one only on evidence.
 """
 
-from __future__ import annotations
-
 import hashlib
 import re
 from collections.abc import Callable, Iterable, Sequence

@@ -5,8 +5,6 @@ per completed job, or both. Either survives a kill at any moment. docs/reference
 formats.
 """
 
-from __future__ import annotations
-
 import contextlib
 import shlex
 from collections.abc import Iterator

@@ -6,8 +6,6 @@ one or because it belongs to another group. The choice is stored in test.json, s
 `check`, `shrink` and `replay` agree with the campaign too.
 """
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from harness import pipeline

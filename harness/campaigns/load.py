@@ -4,8 +4,6 @@ A real run mostly waits, so one run per CPU leaves the machine idle. An overload
 causes timeouts and therefore unknown runs.
 """
 
-from __future__ import annotations
-
 import contextlib
 import math
 import os

@@ -7,8 +7,6 @@ A cell is complete when it has a verdict. `--resume` repeats the cells that were
 could not start, and leaves their old folders in place.
 """
 
-from __future__ import annotations
-
 import contextlib
 import io
 import itertools

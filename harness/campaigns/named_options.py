@@ -4,8 +4,6 @@ The hunt generates the faults, so a run without an occasion is not inconclusive.
 one run of the hunt must test each option.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection
 
 from msgspec.structs import replace

@@ -1,7 +1,5 @@
 """Executes one run of a hunt or self-test, and summarizes it as an `RunSummary`."""
 
-from __future__ import annotations
-
 import os
 import time
 from collections.abc import Collection, Iterable, Sequence

@@ -3,8 +3,6 @@
 The pytest plugin loads this file without the package, so it imports only the standard library.
 """
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

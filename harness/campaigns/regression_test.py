@@ -1,7 +1,5 @@
 """Writes the pytest file that fails for as long as a run's violation occurs."""
 
-from __future__ import annotations
-
 import json
 import os
 import shlex

@@ -1,7 +1,5 @@
 """`harness run --runs` and `--until-invalid`: one test with consecutive seeds."""
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Callable, Iterator
 from functools import partial

@@ -5,8 +5,6 @@ original has no trace file, a second replay runs in another Python process and t
 compared. Nondeterminism in the simulation should make the two replays differ as well.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import subprocess

@@ -7,8 +7,6 @@ The search also tests the checkers of what clients see. A violation of a global 
 does not count as finding a bug, although it counts in a run without one.
 """
 
-from __future__ import annotations
-
 import shutil
 import tempfile
 from collections.abc import Iterator, Sequence

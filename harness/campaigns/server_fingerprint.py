@@ -4,8 +4,6 @@ The fingerprint leaves out the harness, the seed and the schedule. A change to t
 violation, but cannot fix it. As a program, this module prints the fingerprint of a run's folder.
 """
 
-from __future__ import annotations
-
 import hashlib
 import json
 import shlex

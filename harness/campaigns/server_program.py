@@ -5,8 +5,6 @@ machines and stays the same when the server is fixed, so it is not part of the p
 data files and logs, which change without a fix.
 """
 
-from __future__ import annotations
-
 import glob
 import os
 import re

@@ -4,8 +4,6 @@ The folder may come from another machine, where the files and the binary had oth
 inside the folder is executed only if the user names it.
 """
 
-from __future__ import annotations
-
 import hashlib
 import os
 import re

@@ -1,7 +1,5 @@
 """Separates the violations that hunts and shrinking look for from failures by design."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
 
 from harness.account.primary_changes import PrimaryChanges

@@ -1,7 +1,5 @@
 """Polls a real run's servers for the commands that they have not executed."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Sequence
 from typing import Final, Protocol, runtime_checkable

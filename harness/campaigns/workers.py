@@ -9,8 +9,6 @@ exits for any reason. Files are transferred as archives, so workers need no shar
 The child processes of `isolated` run this module as their main program.
 """
 
-from __future__ import annotations
-
 import contextlib
 import gc
 import importlib

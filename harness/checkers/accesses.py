@@ -4,8 +4,6 @@ The result is used only to explain violations, never to decide a verdict. An unr
 has no accesses.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from typing import Any, Final, NamedTuple
 

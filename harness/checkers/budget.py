@@ -1,7 +1,5 @@
 """Limits on work, time, memory and detail for checkers."""
 
-from __future__ import annotations
-
 import os
 import resource
 import signal

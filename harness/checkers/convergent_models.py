@@ -1,7 +1,5 @@
 """The models of the `convergence` checker, which `harness list` shows without importing it."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Final, NamedTuple
 

@@ -7,8 +7,6 @@ A built-in deadline only says how long a symptom must last to count as permanent
 that a server recovered by itself, however late, only the user's own limit can fail it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Container, Mapping
 from typing import Any, Final, NamedTuple
 

@@ -3,8 +3,6 @@
 Such a fault has a measurable effect, but cannot lose or corrupt anything that the run checks.
 """
 
-from __future__ import annotations
-
 from collections.abc import Container, Iterator, Set
 
 from harness.account.faults import Faults

@@ -4,8 +4,6 @@ Healing does not end a fault's reach: a node may be promoted long after its disk
 passive replica, which merely copies its primary, keeps the damage to itself.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterator
 

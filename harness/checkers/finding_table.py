@@ -1,7 +1,5 @@
 """Builds the table that a report shows for a violation: its operations and the active faults."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 import msgspec

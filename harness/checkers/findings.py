@@ -1,7 +1,5 @@
 """Collects the violations that a checker finds, each as a record with a table of its operations."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Sequence
 from itertools import pairwise

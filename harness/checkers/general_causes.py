@@ -1,7 +1,5 @@
 """Turns descriptions of a wrong state into a cause that is equal for all runs with one bug."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable
 from typing import Final

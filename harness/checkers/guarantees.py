@@ -6,8 +6,6 @@ violation still makes the run invalid if it precedes the first such fault, or if
 nodes that no such fault had reached; see `fault_reach`.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from itertools import takewhile

@@ -1,7 +1,5 @@
 """Summarizes a run's slot migrations, and what became of the writes to the moving slots."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Container, Iterator, Sequence
 
 from harness.account.attempts import DescribesWrites, change_test

@@ -3,8 +3,6 @@
 Such a fault may cause a failover, but shows neither what it loses nor how long writes stop.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Container, Sequence
 from typing import Final

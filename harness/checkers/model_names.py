@@ -4,8 +4,6 @@
 compares the names with the checkers' own tables.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 ISOLATION_LEVELS: Final = (

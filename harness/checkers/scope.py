@@ -7,8 +7,6 @@ The scope is derived from the history alone, rather than counted during the run.
 disagree with the history. A figure that the history lacks is absent, not zero.
 """
 
-from __future__ import annotations
-
 import re
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence

@@ -4,8 +4,6 @@ The operations alone often leave that open. A value that no later read returned 
 read lacks it, or if a primary that was promoted or restarted in the meantime lacks it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any, Final
 

@@ -1,7 +1,5 @@
 """The `Checker` protocol, and re-exports of the verdict types that checkers use."""
 
-from __future__ import annotations
-
 from typing import Protocol
 
 from harness.history.recorded import Recorded

@@ -16,8 +16,6 @@ violates a guarantee regardless of order, and the active faults explain it.
 `witnesses` reads them back. Reports therefore need not know which checker found a violation.
 """
 
-from __future__ import annotations
-
 from collections.abc import Hashable, Iterator, Mapping, Sequence
 from typing import Any
 

@@ -5,8 +5,6 @@ scenario, so its verdict is unknown. A step without a measured effect is only na
 `coverage` already requires an effect of each kind of fault.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from itertools import combinations

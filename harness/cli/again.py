@@ -1,7 +1,5 @@
 """Builds the command that repeats a run from the test file and the options that the user typed."""
 
-from __future__ import annotations
-
 from typing import Any, Final
 
 import click

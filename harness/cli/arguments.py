@@ -1,7 +1,5 @@
 """Splits a command line into options, so that they can be compared and recombined."""
 
-from __future__ import annotations
-
 import importlib
 import itertools
 from collections.abc import Iterable, Iterator, Mapping

@@ -1,7 +1,5 @@
 """The top-level `harness` command, which imports each subcommand only when it is called."""
 
-from __future__ import annotations
-
 import importlib
 import itertools
 import os

@@ -1,7 +1,5 @@
 """`harness compare`: compares the results of two runs, or of two folders of runs."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import click

@@ -3,8 +3,6 @@
 To enable it in bash: `eval "$(_HARNESS_COMPLETE=bash_source harness)"`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 
 import click

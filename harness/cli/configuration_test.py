@@ -1,7 +1,5 @@
 """Writes the test of `harness init --config`, which compares a user's files with remedies."""
 
-from __future__ import annotations
-
 import json
 import math
 import os

@@ -1,7 +1,5 @@
 """`harness export`: writes a history as Jepsen's EDN or JSON, or as CSV."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from functools import partial
 from pathlib import Path

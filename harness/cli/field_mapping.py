@@ -1,7 +1,5 @@
 """The options that map the fields, operations and outcomes of a history file."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from typing import Any, Final
 

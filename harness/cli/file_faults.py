@@ -1,7 +1,5 @@
 """The `[faults.NAME]` and `[fault-command.NAME]` tables of a test file."""
 
-from __future__ import annotations
-
 from typing import Any, Final
 
 from harness.errors import UsageError

@@ -12,8 +12,6 @@ needs no code here.
     delay_ms = 50
 """
 
-from __future__ import annotations
-
 import itertools
 import json
 import os

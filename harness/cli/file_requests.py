@@ -3,8 +3,6 @@
 The functions expect a file whose keys and tables `Translator` has validated.
 """
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Iterator, Mapping
 from typing import Any, Final, NamedTuple

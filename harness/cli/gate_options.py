@@ -1,7 +1,5 @@
 """The options that select the checks which decide the exit code."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import click

@@ -4,8 +4,6 @@ The cloup library has option groups too, but no short form of the help. It also 
 declaration of an option, whereas the commands here share options and group them differently.
 """
 
-from __future__ import annotations
-
 import inspect
 import re
 import textwrap

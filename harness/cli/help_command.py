@@ -1,7 +1,5 @@
 """`harness help`: prints the same text as --help."""
 
-from __future__ import annotations
-
 import click
 
 from harness.cli.parameters import Command

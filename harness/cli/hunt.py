@@ -1,7 +1,5 @@
 """`harness hunt`: fuzz a target and group the failures."""
 
-from __future__ import annotations
-
 import contextlib
 import copy
 import os

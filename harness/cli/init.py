@@ -1,7 +1,5 @@
 """`harness init`: writes a starter test file or a comparison of settings, and a CI workflow."""
 
-from __future__ import annotations
-
 import json
 import re
 import shlex

@@ -5,8 +5,6 @@ immediately. Checking a recording can take minutes, and a CI runner sends only o
 first Ctrl-C aborts that check unless it is about to finish.
 """
 
-from __future__ import annotations
-
 import os
 import signal
 import threading

@@ -1,7 +1,5 @@
 """`harness list`: prints the available targets, workloads, faults, models and checks."""
 
-from __future__ import annotations
-
 import contextlib
 import gc
 import shutil

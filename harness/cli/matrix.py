@@ -1,7 +1,5 @@
 """`harness matrix`: runs every combination of targets, workloads, faults and seeds."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Mapping, Sequence
 from pathlib import Path

@@ -6,8 +6,6 @@ Each line may still list several targets, workloads and faults, but has one set 
                                             --nemesis=kill -- --rate=2
 """
 
-from __future__ import annotations
-
 import itertools
 import math
 from collections.abc import Iterator, Sequence

@@ -1,7 +1,5 @@
 """Gives the tests of a matrix distinct names, by labelling them with the options that differ."""
 
-from __future__ import annotations
-
 import itertools
 import re
 from collections.abc import Mapping, Sequence

@@ -1,7 +1,5 @@
 """Validates the variants of a matrix before the first run, and gives them one fault schedule."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from statistics import median_high
 from typing import Final, NamedTuple

@@ -3,8 +3,6 @@
 An option that names an output has the type `OutputFile`, which `Command` checks before it runs.
 """
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Callable, Iterator, Mapping

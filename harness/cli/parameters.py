@@ -1,7 +1,5 @@
 """Option parsing: values with units, suggestions for typos, and warnings for repeated options."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import Any
 

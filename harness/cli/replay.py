@@ -1,7 +1,5 @@
 """`harness replay`: repeats a simulated run and compares the replay with the original."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import click

@@ -1,7 +1,5 @@
 """`harness report`: regenerates the HTML report of a run."""
 
-from __future__ import annotations
-
 import shlex
 import webbrowser
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Takes the secrets of a resumed matrix or hunt from the options that first supplied them."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterable, Sequence
 

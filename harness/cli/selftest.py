@@ -1,7 +1,5 @@
 """`harness selftest`: fuzzes a target with each deliberate bug, and reports which were found."""
 
-from __future__ import annotations
-
 from collections.abc import Container, Sequence
 from pathlib import Path
 

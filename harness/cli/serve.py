@@ -1,7 +1,5 @@
 """`harness serve`: starts a web server for browsing the results of runs."""
 
-from __future__ import annotations
-
 import errno
 import socket
 from pathlib import Path

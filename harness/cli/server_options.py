@@ -1,7 +1,5 @@
 """The options that `harness run` and `harness up` share to configure and locate the servers."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable
 from typing import Any

@@ -1,7 +1,5 @@
 """`harness shrink`: minimize a failing run."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Final
 

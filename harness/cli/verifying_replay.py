@@ -6,8 +6,6 @@ A replay costs almost as much as the run, so a longer run is left to `harness re
 run is always replayed, because others will rely on its reproduction.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import shlex

@@ -1,7 +1,5 @@
 """The output limit and the errors that all implementations of `CanExecute` share."""
 
-from __future__ import annotations
-
 from harness.environments.protocol import MAX_OUTPUT_BYTES, CommandResult, ProcessSpec
 from harness.errors import EnvironmentFailed
 

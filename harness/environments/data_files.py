@@ -4,8 +4,6 @@ Only regular files that the run created are changed. Symbolic links are never fo
 a second hard link is left alone, because the other name may be outside the run's directories.
 """
 
-from __future__ import annotations
-
 import posixpath
 import random
 from collections.abc import Iterable, Sequence

@@ -1,7 +1,5 @@
 """Lists the files that a server or the installed package needs to run in an image or on a host."""
 
-from __future__ import annotations
-
 import importlib.metadata
 import importlib.util
 import re

@@ -10,8 +10,6 @@ if there are enough of them for one to coincide with a sample.
 The same samples reveal the servers' UDP and Unix sockets; see `harness.environments.peer_sockets`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

@@ -8,8 +8,6 @@ for a server.
 The program imports only the standard library, because it starts again after every kill.
 """
 
-from __future__ import annotations
-
 import contextlib
 import io
 import itertools

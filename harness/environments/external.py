@@ -5,8 +5,6 @@ their hosts are affected only by the faults that the user selects: the user's ow
 commands that the servers accept.
 """
 
-from __future__ import annotations
-
 import asyncio
 
 from harness.environments.fault_proxy.control import ProxyControl

@@ -3,8 +3,6 @@
 The copies stay in memory, so a run that is killed leaves no unredacted bytes behind.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 from typing import Final, NamedTuple

@@ -10,8 +10,6 @@ The lines are also appended to a journal, which the guard keeps locked. An unloc
 belongs to a run whose guard was killed too, and a later run executes it (`clean_leftovers`).
 """
 
-from __future__ import annotations
-
 import contextlib
 import fcntl
 import json

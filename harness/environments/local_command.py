@@ -1,7 +1,5 @@
 """Runs an administrative program on this machine, see `CanExecute`."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

@@ -3,8 +3,6 @@
 An environment lists its members, and `plugins.identify` finds the target's servers among them.
 """
 
-from __future__ import annotations
-
 import socket
 import time
 from collections.abc import Callable, Mapping, Sequence

@@ -5,8 +5,6 @@ firewall rule is therefore added to the host, and the host's rules do not affect
 host gets one device with one address, which disappears with the namespaces.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import fcntl

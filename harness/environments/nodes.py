@@ -1,7 +1,5 @@
 """The names of nodes, of their ports, and of the links between them."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from harness.errors import UsageError

@@ -1,7 +1,5 @@
 """Lists the files and sockets that local servers hold open. Without /proc, it finds none."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 

@@ -11,8 +11,6 @@ Where borrowing is forbidden, as in Docker by default, the kernel's tables descr
 a UDP socket counts as used if any socket of the machine received a datagram.
 """
 
-from __future__ import annotations
-
 import contextlib
 import fcntl
 import os

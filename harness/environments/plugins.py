@@ -9,8 +9,6 @@ the harness starts.
     harness.rewriters     a `Rewriter` class: how to redirect applications to the fault proxy
 """
 
-from __future__ import annotations
-
 import shutil
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import partial

@@ -1,7 +1,5 @@
 """The capabilities of environments in which a controller, and not the harness, restarts servers."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from typing import Protocol, runtime_checkable
 

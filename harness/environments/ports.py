@@ -6,8 +6,6 @@ On Linux the lock is a Unix socket bound in the abstract namespace, which all us
 in one network namespace share; elsewhere it is a locked file.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import fcntl

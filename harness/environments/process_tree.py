@@ -10,19 +10,17 @@ Without /proc, as on macOS, `ps` lists the processes, and there is no marker. Th
 of the session and its descendants, and lacks a daemon that has left both.
 """
 
-from __future__ import annotations
-
 import calendar
 import contextlib
 import ctypes
 import os
 import resource
 import secrets
-import signal
 import subprocess
 import sys
 import time
 from collections.abc import Callable
+from signal import SIGCONT, SIGKILL, Signals
 from typing import Final, NamedTuple
 
 RLIMIT_LOCKS: Final = 10  # Python's `resource` module does not define this constant
@@ -82,7 +80,7 @@ def prepare_child(parent: int, marker: int | None) -> Callable[[], None]:
         if marker is not None:
             set_marker(marker)
         if sys.platform == "linux":
-            ctypes.CDLL(None).prctl(_PR_SET_PDEATHSIG, signal.SIGKILL)
+            ctypes.CDLL(None).prctl(_PR_SET_PDEATHSIG, SIGKILL)
             if os.getppid() != parent:
                 os._exit(1)
 
@@ -151,7 +149,7 @@ class ProcessTree:
         except OSError:  # the process has exited, or is another user's and cannot be signalled
             return False
 
-    def signal(self, number: signal.Signals) -> list[int]:
+    def signal(self, number: Signals) -> list[int]:
         """Signal all processes of the tree, even newly forked ones, and return their pids.
 
         Parents are stopped and killed first and continued last, so that a launcher never reacts to
@@ -160,11 +158,11 @@ class ProcessTree:
         signalled: dict[int, None] = {}
         for _ in range(MAX_SCANS):
             new = [pid for pid in self.members() if pid not in signalled]
-            for pid in reversed(new) if number == signal.SIGCONT else new:
+            for pid in reversed(new) if number == SIGCONT else new:
                 signalled[pid] = None
                 with contextlib.suppress(ProcessLookupError, PermissionError):
                     os.kill(pid, number)
-            if not new or number == signal.SIGCONT:
+            if not new or number == SIGCONT:
                 break
         return list(signalled)
 

@@ -5,8 +5,6 @@ exits, its remaining descendants are killed, as systemd does: they may hold its 
 files. Linux kills the processes when the harness exits for any reason.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import math

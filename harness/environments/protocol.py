@@ -8,8 +8,6 @@ An environment is a class that takes `EnvironmentOptions`, registered by an entr
 `harness.environments`, or passed as `module:Class`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Coroutine, Iterable, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager
 from dataclasses import dataclass, field

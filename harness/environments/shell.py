@@ -1,7 +1,5 @@
 """Runs shell scripts on this machine or in one of its network namespaces."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import functools

@@ -1,7 +1,5 @@
 """Protects steps such as cleanup from cancellation by Ctrl-C."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import signal

@@ -3,8 +3,6 @@
 This module runs targets that are Python models. `simulated_servers` runs real server binaries.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import inspect

@@ -4,8 +4,6 @@ The files are real, and the same library keeps their journal. Only two things di
 virtual time, and the scripts that inject faults take none.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import shutil

@@ -6,8 +6,6 @@ client host c2. The harness itself connects from the host `OPERATOR`, whose link
 partitioned.
 """
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Mapping, Sequence
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The network of simulated real servers, with the uneven timings that hunts add to it."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Collection, Iterable, Mapping, Sequence, Set
 from contextlib import asynccontextmanager

@@ -4,8 +4,6 @@ Servers store and pass on IP addresses, so each process has the address of its m
 its own. The harness's admin connections use those addresses too.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import shutil

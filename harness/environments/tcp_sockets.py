@@ -1,7 +1,5 @@
 """Queries this network namespace's TCP sockets with sock_diag(7), which needs no privileges."""
 
-from __future__ import annotations
-
 import contextlib
 import ctypes
 import errno

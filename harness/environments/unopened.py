@@ -1,7 +1,5 @@
 """Constructs environments that are never opened, to find out what they support."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from harness.environments import zones

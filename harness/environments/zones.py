@@ -5,8 +5,6 @@ and one with replicated auxiliary processes calls `spread_hosts`. Any other host
 an object store: it is in no zone, near to all zones, and survives the loss of any zone.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
 from itertools import cycle, zip_longest

@@ -7,8 +7,6 @@ A reader returns the `History` in a file; values are JSON data, with keywords as
 name the file, the line, and what was expected. docs/reference/histories.md describes the formats.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Mapping, Sequence
 from importlib import import_module

@@ -6,8 +6,6 @@ corrupt, belongs to another history, or was written with other options or anothe
 parser. The oldest files are evicted above `MAX_CACHE_BYTES`.
 """
 
-from __future__ import annotations
-
 import contextlib
 import functools
 import hashlib

@@ -4,8 +4,6 @@ Checkers use the completion's value, so a mismatch would cause a false positive.
 that completes as an append looks like a lost append.
 """
 
-from __future__ import annotations
-
 from typing import Any, Final, NamedTuple
 
 from harness.history.operations import Pair

@@ -1,7 +1,5 @@
 """Reads the legible part of a cut last row, with the parser and the field roles of its file."""
 
-from __future__ import annotations
-
 import csv
 import re
 from collections.abc import Sequence

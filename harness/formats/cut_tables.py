@@ -1,7 +1,5 @@
 """Handles a table whose cut last row spans several lines, because a quoted cell has a newline."""
 
-from __future__ import annotations
-
 import csv
 import io
 import tempfile

@@ -4,8 +4,6 @@ The cut text is closed with a marker, so that the format's own parser can read i
 `["x", 12` becomes `["x", "12<marker>"]`, which agrees with ["x", 12] and with ["x", 125, 7].
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 from contextlib import suppress

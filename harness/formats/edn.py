@@ -8,8 +8,6 @@ objects with hexadecimal numbers, regular expressions, functions, quotes and met
 accepts those too, so that one such form does not make a history unreadable.
 """
 
-from __future__ import annotations
-
 import math
 import re
 from collections.abc import Callable, Iterator

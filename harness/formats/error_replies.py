@@ -4,8 +4,6 @@ Only the user knows what a client's errors guarantee, so a match never decides a
 the checker try that reading too.
 """
 
-from __future__ import annotations
-
 import mmap
 import re
 from functools import lru_cache

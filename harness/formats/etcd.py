@@ -5,8 +5,6 @@ observations that depend on those features. Dropping them cannot cause a false p
 hide a violation, so such a history is invalid or unknown, never valid.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any, Final
 

@@ -8,8 +8,6 @@ to show which event at time 2 came first, so the read is invoked before the writ
 two operations are concurrent.
 """
 
-from __future__ import annotations
-
 import enum
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence

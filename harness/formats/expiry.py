@@ -4,8 +4,6 @@ No model has expiry. In this reading, an operation is therefore indeterminate if
 its key expired. A violation among the other operations stands in both readings.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Hashable, Iterator, Sequence
 from shlex import quote

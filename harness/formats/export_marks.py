@@ -3,8 +3,6 @@
 Jepsen's format cannot express these facts, and other tools ignore the field.
 """
 
-from __future__ import annotations
-
 import re
 from typing import Final
 

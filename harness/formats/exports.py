@@ -6,8 +6,6 @@ converted to the shapes that the tools know, so that their checkers accept the f
 into the field `returned`, which those tools ignore and the harness's readers use.
 """
 
-from __future__ import annotations
-
 import csv
 import functools
 import io

@@ -3,8 +3,6 @@
 A field's *role* is its meaning in the history, such as `process`, `key` or `start`.
 """
 
-from __future__ import annotations
-
 import re
 from typing import Any, Final, Literal, NamedTuple
 

@@ -6,8 +6,6 @@ a name is therefore checked against the contents of all records, since a file ma
 phase of writes alone. `ignored_fields` examines the fields that are left over.
 """
 
-from __future__ import annotations
-
 import contextlib
 import re
 from collections.abc import Callable, Iterator, Sequence

@@ -7,8 +7,6 @@ or be ordered although they are concurrent. The sum of the floats does equal `t2
 moved to the start that has the same float. `Translator` in C++ does the same.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from decimal import Decimal
 from typing import Final

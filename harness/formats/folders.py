@@ -1,7 +1,5 @@
 """Finds the history files in a folder."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path

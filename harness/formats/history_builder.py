@@ -4,8 +4,6 @@ It pairs completions with invocations, drops uninformative reads, expands queue 
 normalizes timestamps. Errors include the line number.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from pathlib import Path
 from typing import Any, Final

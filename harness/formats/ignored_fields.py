@@ -17,8 +17,6 @@ make a field fit, it is taken to fit. Such an alternative is provisional: if it 
 all rows are examined.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Hashable, Iterator, Sequence
 from itertools import groupby, pairwise
 from shlex import quote

@@ -4,8 +4,6 @@ The module `records` then interprets the fields. The events of Jepsen's nemesis 
 that their fields do not count as fields of client operations.
 """
 
-from __future__ import annotations
-
 import contextlib
 import json
 import math

@@ -6,8 +6,6 @@ between. People attach these files to bug reports, often with the tabs turned in
 is EDN; the error is any text, and may span lines.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterator
 from functools import partial

@@ -8,8 +8,6 @@ An `Op` has no such fields, so they are copied into the value of the completion:
   `[REBALANCES, [{"keys": keys}, …]]`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from typing import Final
 

@@ -5,8 +5,6 @@ and EDN show a truncation by their brackets. A row of a table or log may still p
 of 12 in place of 123, so its last cell is compared with the other rows.
 """
 
-from __future__ import annotations
-
 import csv
 import enum
 import mmap

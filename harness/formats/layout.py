@@ -1,7 +1,5 @@
 """The options of history readers, and the information that they return about a file."""
 
-from __future__ import annotations
-
 import enum
 from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path

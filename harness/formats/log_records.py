@@ -1,7 +1,5 @@
 """The operations of the models `log` and `kafka`, and the ways in which users record them."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection, Iterator, Sequence
 from typing import Any, Final

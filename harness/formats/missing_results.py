@@ -4,8 +4,6 @@ Maelstrom writes its final polls to `history.edn` without their results. `histor
 results, but lacks times and fields such as `:seek-to-beginning?`, so neither file suffices alone.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Reads the harness's native history format, and distinguishes it from other JSON Lines files."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

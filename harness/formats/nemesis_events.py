@@ -4,8 +4,6 @@ The readers of operations skip these events, which never affect a verdict. They 
 separate pass, and only to explain a violation.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Interprets the JSON that Go programs write for Porcupine's types `Operation` and `Event`."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from itertools import chain, pairwise
 from typing import Any, Final

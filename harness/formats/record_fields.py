@@ -1,7 +1,5 @@
 """Reads an operation from a history file's record, and reports ambiguous outcomes."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from shlex import quote
 from typing import Any, Final, NamedTuple, cast

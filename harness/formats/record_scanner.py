@@ -4,8 +4,6 @@
 and C++ translates them to operations in real-time order.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 

@@ -10,8 +10,6 @@ of the file and one row of each shape, and decides everything from them. A new r
 a particular word or number in a value must add it to `_LITERAL_WORDS`.
 """
 
-from __future__ import annotations
-
 import contextlib
 import enum
 import sys

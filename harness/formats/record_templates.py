@@ -11,8 +11,6 @@ In a file of events, an operation has two rows. The reader compares their keys a
 shape includes the `Relation` of each field, and the markers preserve it.
 """
 
-from __future__ import annotations
-
 import contextlib
 import copy
 import enum

@@ -4,8 +4,6 @@ All three formats share these steps: the module `fields` decides what each field
 `ignored_fields` examines the remaining fields, and `events` orders the records by real time.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Sequence
 from shlex import quote

@@ -9,8 +9,6 @@ A timestamp is a number, or a date with a time of day, as databases and logs pri
 are exact: a float has only 16 digits, and would merge the nanoseconds of seconds since 1970.
 """
 
-from __future__ import annotations
-
 import contextlib
 import functools
 import math

@@ -6,8 +6,6 @@ NULL and backslash-N that databases print, Python's None, Go's <nil> and redis-c
 ignore case, because spreadsheets write TRUE.
 """
 
-from __future__ import annotations
-
 import contextlib
 import csv
 import io

@@ -1,7 +1,5 @@
 """Reads and decodes history files, and rejects oversized lines before parsing."""
 
-from __future__ import annotations
-
 import mmap
 import re
 from collections.abc import Iterator

@@ -5,8 +5,6 @@ real time, so the order across sessions has no meaning. Like the original tools,
 a read of 0 as a key's initial value, unless the history writes 0 to that key.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 from pathlib import Path

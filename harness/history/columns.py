@@ -7,8 +7,6 @@ numbers. A list of two or three scalars, such as the [old, new] of a compare-and
 for each element (the columns `a`, `b` and `c`). Any other value uses the single index `a`.
 """
 
-from __future__ import annotations
-
 import reprlib
 from array import array
 from collections.abc import Hashable, Iterable, Sequence

@@ -3,8 +3,6 @@
 The size limits apply during decompression, because a small file can expand beyond any memory.
 """
 
-from __future__ import annotations
-
 import contextlib
 import gzip
 import io

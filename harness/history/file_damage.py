@@ -7,8 +7,6 @@ All `number` fields order the operations on one disk. A file's identity is an in
 inode, that does not change with its name.
 """
 
-from __future__ import annotations
-
 import bisect
 import math
 import os

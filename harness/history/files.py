@@ -5,8 +5,6 @@ except for events and an application's traffic. Lines are flushed many times a s
 run leaves a prefix. A torn last line is dropped with a warning.
 """
 
-from __future__ import annotations
-
 import contextlib
 import gc
 import os

@@ -5,8 +5,6 @@ ends when its fault is healed. The planner uses these durations as defaults, and
 not reach a limit names them as options.
 """
 
-from __future__ import annotations
-
 from typing import Final, NamedTuple
 
 MARGIN: Final = 1.5  # a duration that must exceed a limit lasts this many times as long

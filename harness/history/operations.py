@@ -1,7 +1,5 @@
 """Operations and histories: the ordered invocations and completions of clients and nemesis."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Any, Final, Literal
 

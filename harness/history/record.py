@@ -4,8 +4,6 @@ Only `harness.results.Run` writes and reads these files. The schema of results.j
 `results`, so that checking a history file need not import `Spec`.
 """
 
-from __future__ import annotations
-
 from typing import Any, Final
 
 import msgspec

@@ -20,8 +20,6 @@ The file then contains:
     index 3  time 40  nemesis   info    start-kill
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import hashlib

@@ -1,7 +1,5 @@
 """The schema of results.json, which also holds the verdict on a single history file."""
 
-from __future__ import annotations
-
 from collections.abc import Container, Sequence
 from enum import StrEnum
 from typing import Any, Final

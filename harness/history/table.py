@@ -7,8 +7,6 @@ long run has few kinds, so a query calls its function on one example of each, an
 the results to the rows. Iterating over a table decodes its operations.
 """
 
-from __future__ import annotations
-
 from array import array
 from collections.abc import Callable, Hashable, Iterable, Iterator, Sequence
 from operator import attrgetter

@@ -4,8 +4,6 @@ The class `Place`, which holds them, is generated at import, with one field per 
 is stored in test.json. Unlike a dictionary, it rejects misspelt names.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any, Final
 

@@ -3,8 +3,6 @@
 `description_file` reads it, `placeholders` expands its templates, and `targets.custom` runs it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Final, Literal
 

@@ -4,8 +4,6 @@ Mistakes are reported with their line before any server starts. Otherwise a miss
 in `remove` would appear only in the middle of a run.
 """
 
-from __future__ import annotations
-
 import re
 import shlex
 from collections.abc import Callable, Collection, Mapping

@@ -6,8 +6,6 @@ the same files, and uses `importlib.metadata` only if a package may be installed
 than in a folder. `tests/inputs/test_entry_points.py` compares the two.
 """
 
-from __future__ import annotations
-
 import importlib
 import os
 import re

@@ -6,8 +6,6 @@ libraries, so it should import nothing from `harness` except this module.
 `harness.inputs.deployment_options` collects the declarations.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Literal, get_args
 

@@ -7,8 +7,6 @@ fault contains a colon itself (`module:Class`), so the parameters begin at the f
 an equals sign. Values stay text here, because only the fault knows their types.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Iterator, Mapping

@@ -3,8 +3,6 @@
 A byte-order mark is optional, and a decoding error names its line.
 """
 
-from __future__ import annotations
-
 import contextlib
 import errno
 import io

@@ -15,8 +15,6 @@ There are two kinds of text:
 A digest has a random key that is never stored, so that nobody can test guesses against it.
 """
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Callable, Iterable

@@ -7,8 +7,6 @@ Only the harness's own modules and the standard library defer their imports. The
 and of other libraries may rely on an import's side effects or on its `ImportError`.
 """
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Sequence
 from importlib.util import find_spec

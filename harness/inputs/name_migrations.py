@@ -6,8 +6,6 @@ the patterns of baselines, which must keep matching each other. The name is ther
 `harness.registry` fails to load it, and not in the data.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Converts the lists and tables of test files, pytest markers and fixtures to command-line text."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Runs --password-command, and runs it again when its password expires."""
 
-from __future__ import annotations
-
 import asyncio
 import atexit
 import contextlib

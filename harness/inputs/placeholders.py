@@ -4,8 +4,6 @@ Only a name in braces is a placeholder, so JSON objects and the repetition count
 expressions need no escapes. `{{name}}` stands for the literal text `{name}`.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Sequence
 from typing import Final

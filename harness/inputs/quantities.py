@@ -4,8 +4,6 @@ A duration is `30s`, `500ms`, `2m`, `1.5h` or `1m30s`, with the units of Go and 
 defines the unit of a plain number, usually seconds.
 """
 
-from __future__ import annotations
-
 import math
 import re
 from collections.abc import Sequence

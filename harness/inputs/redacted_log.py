@@ -1,7 +1,5 @@
 """Keeps secrets out of log files, even while their programs are running."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import select

@@ -7,8 +7,6 @@ encodings. The start of a secret is also matched if an ellipsis follows it, as i
 `harness.inputs.known_secrets` applies this to everything that the harness stores or prints.
 """
 
-from __future__ import annotations
-
 import binascii
 import os
 import re

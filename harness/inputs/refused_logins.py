@@ -1,7 +1,5 @@
 """Tracks when servers refused the harness's login, so that no check blames them for those times."""
 
-from __future__ import annotations
-
 from collections.abc import Hashable, Iterator
 from typing import Final
 

@@ -5,8 +5,6 @@ restarting is another operation, which can erase the data. All advice takes its 
 tests/inputs/test_safe_steps.py follows them on real servers.
 """
 
-from __future__ import annotations
-
 import re
 import shlex
 from collections.abc import Mapping

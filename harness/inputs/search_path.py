@@ -8,8 +8,6 @@ and `python_command` does the same for child processes.
 installed. Starting a script by its path does not work in containers or on other hosts.
 """
 
-from __future__ import annotations
-
 import importlib
 import importlib.util
 import os

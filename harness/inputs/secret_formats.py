@@ -5,8 +5,6 @@ all formats would cost more than the rest of writing a history. So the search lo
 character of each prefix, as `re` does quickly, and tries the formats only where a prefix stands.
 """
 
-from __future__ import annotations
-
 import binascii
 import re
 import string

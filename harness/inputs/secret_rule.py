@@ -10,8 +10,6 @@ makes no secret, because options also hold UUIDs and commit hashes.
 `harness.inputs.known_secrets` keeps them out of all other text.
 """
 
-from __future__ import annotations
-
 import contextlib
 import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence

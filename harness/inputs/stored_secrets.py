@@ -9,8 +9,6 @@ Every text of a spec is searched, so a new option needs no code here. A secret t
 option, or in the environment, is replaced in all options.
 """
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 import os

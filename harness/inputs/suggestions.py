@@ -1,7 +1,5 @@
 """A target's advice on which options to set, both as a sentence and as structured data."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from typing import Final, Self

@@ -1,7 +1,5 @@
 """Creates every TLS client context, so that all supported Pythons accept the same certificates."""
 
-from __future__ import annotations
-
 import ssl
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Reads a user's TOML file, and finds the line of a key for error messages."""
 
-from __future__ import annotations
-
 import tomllib
 from pathlib import Path
 from typing import Any, Final

@@ -1,7 +1,5 @@
 """Suggests known names for a misspelt name, or for a name from Jepsen, Elle or Maelstrom."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from typing import Final
 

@@ -8,8 +8,6 @@ TypeError or AttributeError in a frame that uses an object of a user's class is 
 to that class, and the harness's line is reported too.
 """
 
-from __future__ import annotations
-
 import os
 import sys
 from pathlib import Path

@@ -7,8 +7,6 @@ because faults do not trigger it in every run.
 An entry may name one bug instead of a check. Only hunts identify bugs and apply such entries.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Iterable, Mapping, Sequence

@@ -1,7 +1,5 @@
 """States what each finding rests on: a proof, a deadline or a heuristic."""
 
-from __future__ import annotations
-
 from typing import get_args
 
 from msgspec.structs import replace

@@ -7,8 +7,6 @@ optional method `could_hide(spot, recorded)` returns whether a blind spot of suc
 A failed check stays failed, because its proof consists of what the run did observe.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import Final
 

@@ -3,8 +3,6 @@
 A statement is selected and never cut. `Verdict.why` keeps the details.
 """
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Final

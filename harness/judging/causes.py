@@ -4,8 +4,6 @@ A fault or a promotion that merely falls within a counterexample proves no causa
 missing write comes from `missing_writes`. Times are in ns.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Words the warnings and guarantees that put a run's verdict in context. None changes a verdict."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 
 from msgspec.structs import replace

@@ -1,7 +1,5 @@
 """A run with its history and its results, as the steps of the pipeline pass it on."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 from harness.history.record import RunRecord

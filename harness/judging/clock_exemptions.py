@@ -4,8 +4,6 @@ A key may expire early or late by the injected error, so `ttl` only reports them
 lock harm its clients whatever the cause, so `exclusive` fails.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Final
 

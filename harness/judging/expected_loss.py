@@ -1,7 +1,5 @@
 """Explains whether a run's data loss is expected by design, and how to accept it in CI."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Final
 

@@ -4,8 +4,6 @@ Minimization, replays, transcripts and regression tests all take their failure f
 each accepts the run that another has produced.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from msgspec.structs import replace

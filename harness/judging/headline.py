@@ -9,8 +9,6 @@ tests/judging/test_headline_accuracy.py verifies each statement of a headline ag
 histories.
 """
 
-from __future__ import annotations
-
 import contextlib
 import re
 from typing import Final, NamedTuple

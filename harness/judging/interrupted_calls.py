@@ -4,8 +4,6 @@ Under the supervisor, a signal can make a file operation fail with EINTR, which 
 correct server may then exit, refuse requests, or acknowledge a write that it has not synced.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from msgspec import structs

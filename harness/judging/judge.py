@@ -5,8 +5,6 @@ target is not loaded for it, so a stored run gets the same verdict even after th
 changed.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 
 from msgspec import Struct

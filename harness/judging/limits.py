@@ -3,8 +3,6 @@
 A limit must hold for certain. Where the history lacks the information, none is stated.
 """
 
-from __future__ import annotations
-
 from enum import Enum
 from typing import Final
 

@@ -4,8 +4,6 @@ The simulator cannot measure computation, so it estimates it. While a server is 
 script, it answers nobody. Clients and peers then time out, and may even replace it.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Mapping
 from itertools import takewhile

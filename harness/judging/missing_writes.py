@@ -1,7 +1,5 @@
 """Finds the write that a violation lacks, and the event after which it was missing."""
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from harness.account.loss_causes import Cause, MissingWrite, Visit, cause_of_loss, earlier_events

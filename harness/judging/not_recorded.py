@@ -3,8 +3,6 @@
 This is the only place that applies that rule. `missing_evidence` lists what a run lacks.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import NamedTuple
 

@@ -4,8 +4,6 @@ A property that was never exercised is a gap in the test, and no evidence about 
 check stays valid unless the user has named it; see `Verdict.as_required`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from typing import Final
 

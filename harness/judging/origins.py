@@ -3,8 +3,6 @@
 A later fault never displaces them, however many follow. Times are in ns.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final, NamedTuple
 

@@ -1,7 +1,5 @@
 """Warns about faults that were planned to overlap, but never did."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from harness.account.faults import Faults

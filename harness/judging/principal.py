@@ -4,8 +4,6 @@ Every output leads with these records, and `harness matrix` compares targets by 
 checks, and never affect a verdict.
 """
 
-from __future__ import annotations
-
 import contextlib
 import math
 from array import array

@@ -1,7 +1,5 @@
 """Keeps a run from crediting a user's deployment with what only the harness's repairs achieved."""
 
-from __future__ import annotations
-
 from collections.abc import Container, Mapping, Sequence
 
 from msgspec import structs

@@ -3,8 +3,6 @@
 They are resolved before the run and stored with it. `Results.exit_codes` applies the pass rule.
 """
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Collection, Iterator, Mapping
 from typing import Final

@@ -1,7 +1,5 @@
 """Decides whether the persistence settings may explain a violation."""
 
-from __future__ import annotations
-
 from harness.account.faults import Faults
 from harness.account.loss_causes import Event, MissingWrite
 from harness.account.primary_changes import Change, PrimaryChanges

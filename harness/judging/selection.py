@@ -1,7 +1,5 @@
 """Selects the checkers that apply to a run."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping, Set
 from typing import Final
 

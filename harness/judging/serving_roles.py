@@ -1,7 +1,5 @@
 """The role in which a node served an operation."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final
 

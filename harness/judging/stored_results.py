@@ -4,8 +4,6 @@ Redaction removes long values and secrets from a run's files. A check that neede
 keeps its stored result.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from msgspec import structs

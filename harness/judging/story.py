@@ -6,8 +6,6 @@ write, the promotions that changed the serving node, and the faults that led to 
 the faults at which service or data ended (`origins`). Times are in ns.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from enum import StrEnum
 from itertools import pairwise

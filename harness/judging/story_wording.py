@@ -1,7 +1,5 @@
 """Words the events of a story, and sums them up for a headline."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from typing import Final
 

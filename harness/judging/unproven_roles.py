@@ -9,8 +9,6 @@ key. The node was then the primary, and had to have the key's earlier writes. So
 violation.
 """
 
-from __future__ import annotations
-
 from collections.abc import Hashable, Iterator, Mapping, Sequence
 
 from msgspec.structs import replace

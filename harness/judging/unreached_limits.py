@@ -5,8 +5,6 @@ previous restart, measures the schedule and not the database. So does an outage 
 limit only because the harness kept the only server down.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Mapping, Sequence
 from typing import Any, Final

@@ -1,7 +1,5 @@
 """Makes a run unknown if its faults did not test the configuration files that the user passed."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Final
 

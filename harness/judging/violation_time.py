@@ -9,8 +9,6 @@ For example, a client adds 7 to a set at 1 s, and the final read at 30 s lacks 7
 to 14 s, so a failover at 12 s explains the loss and a failover at 5 s does not.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Hashable, Mapping, Sequence
 from typing import Any, Final, NamedTuple
 

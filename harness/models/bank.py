@@ -1,7 +1,5 @@
 """The bank model: transfers between accounts preserve the total balance."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import Any
 

@@ -24,8 +24,6 @@ The optional protocols, by purpose:
     improve counterexamples       Projectable, ReportsAccessedKeys, FormatsStates
 """
 
-from __future__ import annotations
-
 import reprlib
 from collections.abc import Collection, Hashable, Mapping, Sequence
 from decimal import Decimal

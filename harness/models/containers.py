@@ -1,7 +1,5 @@
 """Containers that differ in their order of removal: FIFO queue, stack and priority queue."""
 
-from __future__ import annotations
-
 from bisect import insort
 from collections.abc import Hashable, Mapping
 from typing import Any

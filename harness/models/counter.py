@@ -1,7 +1,5 @@
 """The counter model: an addition returns the new total."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from harness.models.base import (

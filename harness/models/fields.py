@@ -1,7 +1,5 @@
 """Models of hashes and sorted sets, which both map fields to values."""
 
-from __future__ import annotations
-
 from collections.abc import Hashable, Mapping
 from typing import Any
 

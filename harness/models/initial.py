@@ -1,7 +1,5 @@
 """Initial values that differ between keys: `harness check --initial-per-key`."""
 
-from __future__ import annotations
-
 from collections.abc import Hashable, Mapping
 from functools import cached_property
 from typing import Any

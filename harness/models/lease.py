@@ -1,7 +1,5 @@
 """A lock that expires, with fencing tokens."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any
 

@@ -1,7 +1,5 @@
 """An append-only list."""
 
-from __future__ import annotations
-
 from collections.abc import Hashable
 from typing import Any
 

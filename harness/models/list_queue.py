@@ -16,8 +16,6 @@ The pushes overlap, so a plain search may try a first. But b left by position 5 
 position 6, so b has rank 1 and a has rank 2. Pushing a first is rejected at once.
 """
 
-from __future__ import annotations
-
 import sys
 from bisect import bisect_left, bisect_right
 from collections.abc import Callable, Hashable, Iterable, Sequence

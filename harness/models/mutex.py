@@ -1,7 +1,5 @@
 """Lock models: a lock with an owner, a reentrant lock, and a mutex without an owner."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from harness.models.base import INCONSISTENT, unknown_operation

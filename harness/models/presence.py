@@ -9,8 +9,6 @@ a read during [7, 8] contains x. The addition is then searched as if it had been
 had completed at 8.
 """
 
-from __future__ import annotations
-
 from collections.abc import Hashable, Iterable, Sequence
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Registers: a value that is read, written, and compared and set, and that may expire."""
 
-from __future__ import annotations
-
 from collections.abc import Hashable, Mapping
 from typing import Any, Final
 

@@ -4,8 +4,6 @@ A release is always legal, and an acquire only needs enough permits. So it suffi
 order, with each release as early as possible and each acquire as late as possible.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Sets: a grow-only set, and a set with removals."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Hashable, Sequence
 from itertools import groupby
 from typing import Any

@@ -4,8 +4,6 @@ A file may record an argument and a result in separate fields, but a model recei
 example, `add` with the argument 2 and the result 7 completes with [2, 7] on a counter.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping, Sequence
 from decimal import Decimal
 from typing import Any, Final, Literal, NamedTuple

@@ -1,7 +1,5 @@
 """A string with put, append and get, as in the key-value store of MIT 6.824."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from harness.models.base import ANY, INCONSISTENT, KEEP, unknown_operation

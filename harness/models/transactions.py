@@ -3,8 +3,6 @@
 A history is linearizable under this model if and only if it is strictly serializable.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Hashable
 from types import NoneType
 from typing import Any

@@ -1,7 +1,5 @@
 """A generator of unique identifiers."""
 
-from __future__ import annotations
-
 from collections.abc import Hashable
 from typing import Any
 

@@ -4,8 +4,6 @@ Elements are independent unless an operation found the queue empty, which requir
 which no element is certainly in the queue. With unique elements, this needs no search.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections import defaultdict
 from collections.abc import Hashable, Iterable, Sequence

@@ -1,7 +1,5 @@
 """A register with a version, as in the key-value server of the MIT 6.5840 labs."""
 
-from __future__ import annotations
-
 from collections.abc import Hashable
 from typing import Any
 

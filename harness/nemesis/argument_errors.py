@@ -1,7 +1,5 @@
 """Describes the values that a fault's parameter accepts, and rejects other values."""
 
-from __future__ import annotations
-
 from typing import Any, Final
 
 import msgspec

@@ -1,7 +1,5 @@
 """The capability of a target to look after a deployment that the harness did not start."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from contextlib import AbstractContextManager
 from typing import Protocol, runtime_checkable

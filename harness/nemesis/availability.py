@@ -1,7 +1,5 @@
 """The requirements of faults, and the reasons why a target or an environment does not meet them."""
 
-from __future__ import annotations
-
 import contextlib
 import functools
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """Lets other faults begin and heal while a planned failover is in progress."""
 
-from __future__ import annotations
-
 import asyncio
 import math
 from collections.abc import Awaitable

@@ -9,8 +9,6 @@ Each injection takes at most one action, so the history shows every action, and 
 remove it.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import random

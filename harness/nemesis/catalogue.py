@@ -1,7 +1,5 @@
 """Loads faults by name, from their entry points or from --fault-command."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from harness.errors import UsageError

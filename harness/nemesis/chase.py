@@ -6,8 +6,6 @@ one round trip. Figure 8 of the Raft paper, for example, needs three leaders to 
 provokes the next recovery, so the series continues with one isolated process at a time.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import random

@@ -5,8 +5,6 @@ of earlier steps from `values`. If it injects something, it appends the function
 `parts`.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass, field, replace

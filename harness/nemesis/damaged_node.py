@@ -4,8 +4,6 @@ Stopping is a safe reaction to corrupt data, so the exits of a damaged node are 
 node stays damaged until it is replaced, because it may read the corrupt bytes at any later time.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from typing import Any, Final

@@ -14,8 +14,6 @@ A fault goes through four steps, and `process.Pause` is a short example of all o
 that is over when `inject` returns, such as `process.Restart`, returns a `CompletedFault` in step 3.
 """
 
-from __future__ import annotations
-
 import contextlib
 import random
 import string

@@ -1,7 +1,5 @@
 """Faults of disks: slow syncs and I/O errors."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import random

@@ -11,8 +11,6 @@ The fault is a partition because partitions compose: a kill or a pause would int
 fault that is restarting the same process.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import random

@@ -4,8 +4,6 @@ They act on the transaction log or the snapshot store of a target that has one. 
 `damage` and `wipe` have the variants in `node_files`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import re
 from collections.abc import Mapping

@@ -3,8 +3,6 @@
 A grudge is a directed map {process: processes whose packets it drops}. All functions are pure.
 """
 
-from __future__ import annotations
-
 import random
 import re
 from collections.abc import Iterable, Mapping, Sequence

@@ -1,7 +1,5 @@
 """Faults whose state is in a server's memory, and which therefore end when the server dies."""
 
-from __future__ import annotations
-
 from abc import ABC, abstractmethod
 from typing import Any
 

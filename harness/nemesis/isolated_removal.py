@@ -7,8 +7,6 @@ A removal may commit legitimately after the partition heals, for example if no s
 elected. Healing then completes the removal and adds the node again, as `membership` does.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import Awaitable, Callable

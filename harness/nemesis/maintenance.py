@@ -1,7 +1,5 @@
 """Administrative actions that rewrite a database's storage while clients use it."""
 
-from __future__ import annotations
-
 from abc import abstractmethod
 from typing import Any
 

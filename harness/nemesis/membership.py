@@ -1,7 +1,5 @@
 """Faults that remove nodes from shards and add them to shards while clients use the database."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import Mapping

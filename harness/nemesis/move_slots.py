@@ -12,8 +12,6 @@ That is also the default for a simulated target that migrates slot by slot. Ther
 thousands of empty slots would cost several times as much as the rest of the run.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import copy

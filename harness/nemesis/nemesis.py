@@ -1,7 +1,5 @@
 """Injects and heals faults, and reports their effects."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import Callable, Sequence

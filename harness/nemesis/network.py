@@ -1,7 +1,5 @@
 """Faults that degrade the network links of one process without partitioning it."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import Any, ClassVar, Literal, get_args
 

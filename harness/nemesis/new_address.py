@@ -6,8 +6,6 @@ new address. Other nodes see it only if their traffic passes through the proxy a
 inform them; otherwise the proxy rewrites the address in replies to applications.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from harness.db import ChangesAddresses, Database, MovesSlots

@@ -1,7 +1,5 @@
 """The faults `damage` and `wipe` on databases whose nodes store the data themselves."""
 
-from __future__ import annotations
-
 import asyncio
 import copy
 import random

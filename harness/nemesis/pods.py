@@ -3,8 +3,6 @@
 An injection lasts until the pod has stopped, because a server may acknowledge writes until then.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from dataclasses import replace

@@ -6,8 +6,6 @@ object, so that faults can overlap, even several of one kind. The built-in fault
 protocol by subclassing `harness.nemesis.definition.Definition`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import random

@@ -6,8 +6,6 @@ first attempt to add the node. A change whose outcome is unknown is repeated and
 because it may still commit.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import Awaitable, Callable

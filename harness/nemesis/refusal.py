@@ -4,8 +4,6 @@ An environment's capabilities do not decide that alone: the target must run ther
 fault's other requirements. So the advice comes from constructing the same target in each one.
 """
 
-from __future__ import annotations
-
 import contextlib
 import tempfile
 from collections.abc import Sequence

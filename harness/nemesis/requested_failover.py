@@ -1,7 +1,5 @@
 """A failover that a provider performs on request (--fault-command NAME 'request=…')."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Mapping
 from typing import Any, Final

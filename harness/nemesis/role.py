@@ -4,8 +4,6 @@ A replica is usually up to date, so promoting it loses nothing. A replica that o
 partitioned from the primary is therefore preferred.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from typing import Any, ClassVar

@@ -1,7 +1,5 @@
 """A generator that turns a fault plan into operations for the nemesis."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 import msgspec

@@ -1,7 +1,5 @@
 """Selects the available faults among those requested, and orders them."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 
 from harness.db import Database

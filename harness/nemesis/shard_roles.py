@@ -1,7 +1,5 @@
 """Reads and replaces the shards in the roles of a fault's arguments, such as `primary of s2`."""
 
-from __future__ import annotations
-
 import re
 from collections import Counter
 from collections.abc import Container, Mapping

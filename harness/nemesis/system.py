@@ -1,7 +1,5 @@
 """The system that faults act on, with the state of the active faults."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Iterable
 from dataclasses import dataclass, field
 from typing import Generic, Protocol, TypeVar

@@ -4,8 +4,6 @@ The injection lasts until the process has exited. A server may still acknowledge
 shuts down, and checkers take the end of an injection as the time at which the process stopped.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """Faults that the user defines as shell commands (--fault-command)."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

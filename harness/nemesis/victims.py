@@ -11,8 +11,6 @@ Numbers beyond the last process wrap around. With several shards, a role names i
 of s2`. Some faults also accept the groups `majority` and `all`; see `resolve_group`.
 """
 
-from __future__ import annotations
-
 import random
 import re
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """What the faults on a whole availability zone share: their requirement, victims and wording."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from typing import Any, Final

@@ -3,8 +3,6 @@
 The search order is the --binary option, an environment variable, and then `installed_servers`.
 """
 
-from __future__ import annotations
-
 import importlib.util
 import os
 import shutil

@@ -1,7 +1,5 @@
 """The checksum of RDB files and DUMP payloads."""
 
-from __future__ import annotations
-
 from typing import Final
 
 import anycrc

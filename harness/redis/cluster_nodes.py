@@ -1,7 +1,5 @@
 """Parses replies to CLUSTER NODES."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 from typing import NamedTuple
 

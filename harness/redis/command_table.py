@@ -5,8 +5,6 @@
 the facts that COMMAND does not report. Names are in upper case, such as `GET` or `XINFO|STREAM`.
 """
 
-from __future__ import annotations
-
 import contextlib
 import math
 from collections.abc import Iterator, Mapping, Sequence

@@ -7,8 +7,6 @@ belong to another database, such as a cache in the same project.
 The module implements `harness.environments.plugins.MemberDiscovery`.
 """
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Iterator, Sequence
 from dataclasses import replace

@@ -4,8 +4,6 @@ The glob matcher backtracks only to the last star. With full backtracking, `*a*a
 every way to divide a long run of `a` among the stars, and one KEYS would block all clients.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 

@@ -1,7 +1,5 @@
 """Parses replies to INFO and CLUSTER INFO."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from typing import NamedTuple
 

@@ -3,8 +3,6 @@
 If the release with a fix is unknown, a range ends at a later release, which may excuse too much.
 """
 
-from __future__ import annotations
-
 import re
 from collections import Counter
 from collections.abc import Callable, Mapping

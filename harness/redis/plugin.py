@@ -3,8 +3,6 @@
 `harness.registry.plugins` loads this module.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from datetime import datetime

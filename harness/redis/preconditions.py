@@ -4,8 +4,6 @@ A hunt tests a name by repeating a run without the precondition. The change shou
 the run as possible in place, so that another bug with the same harm still occurs.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Final
 

@@ -3,8 +3,6 @@
 A list of commands is written as one string, such as `MULTI EXEC CLIENT|LIST`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Mapping
 from typing import Final
 

@@ -14,8 +14,6 @@ decode, because it converts doubles to floats and loses their text.
 The specification: https://redis.io/docs/latest/develop/reference/protocol-spec/
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterable, Sequence
 from decimal import Decimal

@@ -3,8 +3,6 @@
 Runs store a version as text, such as `Redis 7.0.15`. Decisions use the parsed `Version`.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from typing import NamedTuple

@@ -4,8 +4,6 @@ A suggested run is a change to the run's `Spec`, and is omitted unless the chang
 Changes of the faults or the workload were also validated by `running.building.follow_ups`.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Container, Iterator
 from typing import Any

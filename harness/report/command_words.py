@@ -5,8 +5,6 @@ commands of a million operations would take longer than the rest of the report, 
 reconstructed for a sample of each form.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from harness.history.operations import Pair

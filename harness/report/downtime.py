@@ -1,7 +1,5 @@
 """Computes the intervals in which nodes were down, and subtracts intervals from each other."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 
 from harness.account.faults import Faults

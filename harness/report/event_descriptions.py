@@ -1,7 +1,5 @@
 """Describes the events of a run that are neither operations nor faults."""
 
-from __future__ import annotations
-
 from harness.history.event_types.observations import BlindSpot, ServiceExamined
 from harness.history.events import (
     Alarm,

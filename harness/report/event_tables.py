@@ -1,7 +1,5 @@
 """Builds the report's tables of faults and of other events, such as crashes."""
 
-from __future__ import annotations
-
 import msgspec
 
 from harness.account.faults import Faults

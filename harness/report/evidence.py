@@ -3,8 +3,6 @@
 results.json has the same data.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import Any, Final
 

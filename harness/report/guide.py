@@ -4,8 +4,6 @@ A report opens offline and on other machines, and the manual has no public addre
 therefore links to a copy of its section in the report.
 """
 
-from __future__ import annotations
-
 import re
 from typing import Final
 

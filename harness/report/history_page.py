@@ -1,7 +1,5 @@
 """The page that `harness check --report` writes for histories checked against a model."""
 
-from __future__ import annotations
-
 import os
 from collections import Counter
 from collections.abc import Mapping, Sequence

@@ -5,8 +5,6 @@ Unix seconds, an ISO date, or a format that a plug-in parses. A date may lack a 
 without a timestamp, as in a traceback, inherits that of the previous line.
 """
 
-from __future__ import annotations
-
 import os
 import re
 from bisect import bisect_left

@@ -9,8 +9,6 @@ Columns are built with queries of an `OperationTable`, because decoding a millio
 take longer than the rest of the report.
 """
 
-from __future__ import annotations
-
 import binascii
 import json
 import math

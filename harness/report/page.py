@@ -1,7 +1,5 @@
 """Renders the report of a run as one HTML file, from the document that `data` computes."""
 
-from __future__ import annotations
-
 import os
 import shlex
 from collections.abc import Callable, Sequence

@@ -5,8 +5,6 @@ and have labels in the other, and a name may spell a workload or a fault differe
 a namesake is therefore matched by the options that its runs stored.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Hashable, Sequence
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """Describes a run's requirements and the result of its gate, in the same words for every output."""
 
-from __future__ import annotations
-
 from harness.history.results import EXIT_CODE_CHECK, EXPECTED_INVALID, Results
 from harness.history.schema.reasons import Reason
 from harness.verdicts import FAILED, PASSED, worst_code

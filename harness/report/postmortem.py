@@ -4,8 +4,6 @@ The result is stored in results.json, from which the terminal and the page both 
 what was recorded, and calls no file the cause: a correct server also loses unsynced data.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from itertools import groupby, islice
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Decides whether the runs of a test are worse than its earlier runs, beyond chance."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Sequence
 

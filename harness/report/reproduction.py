@@ -4,8 +4,6 @@ The page goes to a maintainer or into an issue, so it uses no term of the harnes
 it, and names no path of this machine.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Final

@@ -4,8 +4,6 @@ A run without results has no conclusion. It is an `error`, or has `no verdict`. 
 can see that such a run is still in progress, and then labels it `running`.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from harness.results.listing import Entry

@@ -1,7 +1,5 @@
 """The one summary of a run, which the terminal, the page, JUnit, Markdown and pytest all show."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import msgspec

@@ -1,7 +1,5 @@
 """Renders the story of a minimized run as a Bash script that needs only plain servers."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Iterator, Sequence
 from itertools import filterfalse

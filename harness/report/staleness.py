@@ -1,7 +1,5 @@
 """Computes the plot of each replica's lag over time."""
 
-from __future__ import annotations
-
 import math
 from typing import Final
 

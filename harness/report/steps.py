@@ -4,8 +4,6 @@ They follow a valid partial order of the operations to the point at which none c
 round a cycle, or refute each possible writer of a read. `story_steps` has the steps of a run.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Mapping, Sequence
 from itertools import count

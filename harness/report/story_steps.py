@@ -1,7 +1,5 @@
 """Words the story of a run's violation as steps, for both the terminal and the report."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping, Sequence
 from typing import Final

@@ -5,8 +5,6 @@ The page's Content Security Policy allows only that script, by its hash, so the 
 cannot run as code even if it were not escaped.
 """
 
-from __future__ import annotations
-
 import base64
 import functools
 import hashlib

@@ -3,8 +3,6 @@
 Compiling the templates of a report is about a tenth of the CPU time of a short run.
 """
 
-from __future__ import annotations
-
 import contextlib
 import importlib.util
 import sys

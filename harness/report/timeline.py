@@ -3,8 +3,6 @@
 Positions are percentages of the run's length, so the timeline needs no script and fits any width.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Final
 

@@ -5,8 +5,6 @@ them below the latency plot. Times are in µs since the clients started, like th
 operations.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from itertools import accumulate, chain, pairwise
 from typing import Any, Final

@@ -4,8 +4,6 @@ A picture shows only the reads and writes that the violation needs. The table ha
 the events by which a reader finds the operation in the file.
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from harness.checkers.accesses import is_transaction

@@ -7,8 +7,6 @@
 Each line renders one step of the violation's story, which the report lists too.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from pathlib import Path
 from typing import Final, NamedTuple

@@ -4,8 +4,6 @@ Only lost writes, failed restarts and availability count. Latencies vary with th
 are modelled.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Condenses the tables of a configuration into its answer: where writes were kept or lost."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final, NamedTuple
 

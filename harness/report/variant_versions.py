@@ -4,8 +4,6 @@ Only the headings change. Folders, JUnit and baselines keep the stored label, so
 the same name after an upgrade.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping, Sequence
 from typing import Final

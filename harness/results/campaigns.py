@@ -1,7 +1,5 @@
 """Finds the matrix or hunt that a run belongs to, so that their pages can link to each other."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Final, NamedTuple
 

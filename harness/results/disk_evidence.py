@@ -1,7 +1,5 @@
 """Keeps the files that power failures damaged, as evidence in the folder of a failing run."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import shutil

@@ -1,7 +1,5 @@
 """Detects whether the stored results of a long run are still those that a check would return."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Iterable
 from pathlib import Path

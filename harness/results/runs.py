@@ -14,8 +14,6 @@
 <target>-<workload>-<nemesis>/latest and latest: links to the newest run
 """
 
-from __future__ import annotations
-
 import contextlib
 import hashlib
 import os

@@ -3,8 +3,6 @@
 The stored options may hold secrets, so the values must never be printed.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace

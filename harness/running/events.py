@@ -1,7 +1,5 @@
 """The events that a run's listeners receive: operations, phases and messages."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass
 

@@ -1,7 +1,5 @@
 """The phase after the time limit: heals all faults and waits for the database to recover."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections import Counter

@@ -1,7 +1,5 @@
 """The sequence of phases of a run, from starting the servers to reloading their files."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import AbstractAsyncContextManager
 from pathlib import Path

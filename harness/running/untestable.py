@@ -5,8 +5,6 @@ this module passes it the events and features that the run's parts can produce i
 only a violation produces are left out, because a gate on their check could never pass.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator
 from pathlib import Path
 from typing import Any, Final

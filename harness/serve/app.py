@@ -1,7 +1,5 @@
 """The HTTP routes of `harness serve`: the list of runs, their files, comparisons and archives."""
 
-from __future__ import annotations
-
 import contextlib
 import tempfile
 import zipfile

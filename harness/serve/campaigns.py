@@ -1,7 +1,5 @@
 """Lists the matrices and hunts of a results folder."""
 
-from __future__ import annotations
-
 import html
 import re
 from collections.abc import Sequence

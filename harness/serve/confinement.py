@@ -1,7 +1,5 @@
 """Keeps the server from showing what a run's symbolic links lead to outside the results folder."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from harness.results import Run

@@ -1,7 +1,5 @@
 """Serves the files of a results folder. Only the harness's own pages are sent as HTML."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any, Final
 from urllib.parse import urlencode

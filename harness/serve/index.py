@@ -1,7 +1,5 @@
 """A cache of run summaries for a results folder, stored on disk across restarts."""
 
-from __future__ import annotations
-
 import contextlib
 import threading
 from pathlib import Path

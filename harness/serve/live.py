@@ -4,8 +4,6 @@ The server only reads the history file, so a run does not have to register with 
 can be viewed too.
 """
 
-from __future__ import annotations
-
 import contextlib
 import mmap
 from bisect import bisect_left

@@ -1,7 +1,5 @@
 """Matches the terms of a search against the words that the list shows for a run."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from typing import Final

@@ -4,8 +4,6 @@ Browsers may run only this release's JavaScript, so a report with another script
 the run's files, which are not changed. The run of another release is checked again in memory.
 """
 
-from __future__ import annotations
-
 import threading
 from pathlib import Path
 from typing import Final

@@ -1,7 +1,5 @@
 """Filters, sorts, groups and paginates the list of runs."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Mapping, Sequence
 from pathlib import Path
 from typing import Any, Final, NamedTuple

@@ -1,7 +1,5 @@
 """Searches the histories of runs for keys and values, within a time limit."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import re

@@ -12,8 +12,6 @@ The crash model is pessimistic:
 A killed process loses nothing: its writes are in the kernel.
 """
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import math

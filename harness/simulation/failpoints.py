@@ -1,7 +1,5 @@
 """Lets a nemesis wait until a simulated process reaches a failpoint (see `harness.points`)."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import Counter
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """A directed link between two simulated hosts: latency, bandwidth, loss, faults and counters."""
 
-from __future__ import annotations
-
 import random
 from collections import deque
 from typing import Any

@@ -12,8 +12,6 @@ A call that would reach the real machine raises `SimulationEscape`, which names 
 Modelled on FoundationDB's Flow, turmoil, madsim, and the Python packages simloop and simloom.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import gc

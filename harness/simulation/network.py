@@ -11,8 +11,6 @@ Each end receives a prefix of what its peer wrote. Code that drops data must the
 `CorruptStream`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import os

@@ -1,7 +1,5 @@
 """Simulated machines, and the processes that run on them."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable
 from contextvars import Context, ContextVar

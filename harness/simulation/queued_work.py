@@ -5,8 +5,6 @@ idle. A real process is often stopped with a request that it has read but not ex
 continues with stale assumptions, such as a lease that it checked before the pause.
 """
 
-from __future__ import annotations
-
 import asyncio
 import sys
 from collections.abc import Callable, Iterator

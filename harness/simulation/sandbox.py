@@ -8,8 +8,6 @@ or a name bound before (`from time import time`). For our own servers ruff and
 tests/repository/test_tidy.py ban such calls; `harness replay` detects them in any target.
 """
 
-from __future__ import annotations
-
 import contextlib
 import inspect
 import linecache

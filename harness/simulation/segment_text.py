@@ -4,8 +4,6 @@ A segment may begin or end in the middle of a password, which no redaction would
 whole strings are shown, in the framing that RESP gives them.
 """
 
-from __future__ import annotations
-
 import re
 from typing import Final
 

@@ -4,8 +4,6 @@ It records messages, disk operations, faults and log lines, never the event loop
 differ between versions of Python even where the observable behaviour is the same.
 """
 
-from __future__ import annotations
-
 import contextlib
 import hashlib
 import re

@@ -7,8 +7,6 @@ clients. Closing with unread data resets the connection, as Linux does.
 Data is sent, received and acknowledged in C++ (harness/native/simulation/endpoint.hpp).
 """
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import os

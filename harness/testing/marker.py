@@ -3,8 +3,6 @@
 The pytest plugin cannot convert them itself, because a user's module may shadow `harness` there.
 """
 
-from __future__ import annotations
-
 import json
 import runpy
 import sys

@@ -5,8 +5,6 @@ An option has its command-line name (`time_limit`, `env`, `command`) or its fiel
 `time_limit="30s"`, `nodes="redis://:password@db1"`.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Mapping
 from typing import Any

@@ -7,8 +7,6 @@ earlier command. It receives the other variables, its folder and its streams wit
 The pytest plugin loads this file by its path, so it imports only the standard library.
 """
 
-from __future__ import annotations
-
 import _socket  # a user's tests may have replaced `socket.socket`, as pytest-socket does
 import contextlib
 import io

@@ -3,8 +3,6 @@
 `warm_process` is its client. As a program, it serves the commands of `python_command`.
 """
 
-from __future__ import annotations
-
 import atexit
 import contextlib
 import importlib

@@ -1,7 +1,5 @@
 """The classes of harm by which summaries sort failures, and the summary of a failed comparison."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable
 from typing import Final

@@ -1,7 +1,5 @@
 """Loads table.toml, which has one entry for each type of violation."""
 
-from __future__ import annotations
-
 import re
 import tomllib
 from collections.abc import Iterator, Mapping, Sequence

@@ -5,8 +5,6 @@ unknown result or a measurement, a statement would read as a finding, so a neutr
 it. Files, JSON, JUnit and baselines use the ids, which never change.
 """
 
-from __future__ import annotations
-
 from harness.violations.checks import CHECKS
 
 

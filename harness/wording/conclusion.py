@@ -4,8 +4,6 @@ The verdict describes the database, whereas the exit code also depends on a gate
 `--expect`, `--allow-unknown` and the application. Where the two differ, the exit code leads.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Formats the details of events as text."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any

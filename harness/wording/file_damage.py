@@ -1,7 +1,5 @@
 """Words what a power failure did to a file, and the call that would have prevented it."""
 
-from __future__ import annotations
-
 from harness.history.event_types.damaged_files import FileDamaged, MissingCall
 from harness.wording.sentences import format_count, join_with_and
 

@@ -1,7 +1,5 @@
 """Formats client and key names consistently for headlines, diagrams and tables."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar

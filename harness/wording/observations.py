@@ -1,7 +1,5 @@
 """Describes the restores, the stale primaries and the slot migrations that a run observed."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 
 from harness.history.results import MigrationSummary, RestoreRecord, Scope

@@ -1,7 +1,5 @@
 """Sentences about faults and their effects, and the phrases that all messages share."""
 
-from __future__ import annotations
-
 import contextlib
 import math
 import re

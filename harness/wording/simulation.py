@@ -1,7 +1,5 @@
 """The words with which every output says that real servers were simulated, and what is modelled."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from typing import Final
 

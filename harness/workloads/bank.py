@@ -1,7 +1,5 @@
 """Transfer money between the accounts of a bank, and read all balances."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any, TypedDict
 

@@ -1,7 +1,5 @@
 """The consistency models that a database can claim, and the workloads that can check them."""
 
-from __future__ import annotations
-
 from collections.abc import Hashable, Sequence
 from typing import Any, Final
 

@@ -1,7 +1,5 @@
 """Increment and read counters, and check the returned totals. Increments are positive."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 import msgspec

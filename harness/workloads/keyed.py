@@ -1,7 +1,5 @@
 """Base classes for workloads whose operations each act on one numbered key."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from functools import cache
 from typing import Any

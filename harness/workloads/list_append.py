@@ -1,7 +1,5 @@
 """Run transactions that read and append to several lists."""
 
-from __future__ import annotations
-
 from harness.checkers.durability.loss import LossInSeconds
 from harness.checkers.verdict import Checker
 from harness.workloads.base import with_protocol_claims

@@ -6,8 +6,6 @@ Each grant therefore carries an increasing token, which lets a storage service r
 which owner is granted the lock, and with which token.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any, Literal
 

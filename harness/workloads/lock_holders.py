@@ -1,7 +1,5 @@
 """Generates lock holders that sometimes pause for longer than their lease."""
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 import msgspec

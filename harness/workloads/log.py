@@ -1,7 +1,5 @@
 """Append unique records to ordered logs, and poll or watch the logs from a position."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The base of workloads that check a weaker model if the database promises only that model."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from harness.checkers.convergence.runs import Converges

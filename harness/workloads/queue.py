@@ -4,8 +4,6 @@ An incorrect order is visible only when elements are popped, so the workload sta
 after a few elements.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 
 import msgspec

@@ -1,7 +1,5 @@
 """Read, write and compare-and-set independent keys, and check linearizability."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any
 

@@ -3,8 +3,6 @@
 Each property has a separate check, so that a failed check does not hide the other results.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Run transactions that read and write several registers."""
 
-from __future__ import annotations
-
 from harness.workloads.transactions import TransactionWorkload
 
 

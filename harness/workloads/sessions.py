@@ -1,7 +1,5 @@
 """Append to lists on the primary and read them from replicas, to test session guarantees."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import NamedTuple
 

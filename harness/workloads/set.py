@@ -1,7 +1,5 @@
 """Add unique elements to sets and read them, to detect data loss, duplicates and stale reads."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 import msgspec

@@ -3,8 +3,6 @@
 Every value is written once, so that a read identifies the write that it observed.
 """
 
-from __future__ import annotations
-
 import itertools
 import random
 from collections.abc import Callable, Mapping

@@ -1,7 +1,5 @@
 """The options that a workload declares for --workload-option."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import Annotated, Any, NamedTuple
 

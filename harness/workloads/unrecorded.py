@@ -1,7 +1,5 @@
 """The workload of `harness up` for a database whose protocol the harness cannot record."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from harness.checkers.verdict import Checker

@@ -9,8 +9,6 @@ Payloads are slices of a few buffers that are generated once, because seeding a 
 each payload takes longer than the operation.
 """
 
-from __future__ import annotations
-
 import hashlib
 import random
 import re

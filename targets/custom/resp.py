@@ -1,7 +1,5 @@
 """A described cluster whose clients speak Redis' protocol."""
 
-from __future__ import annotations
-
 from harness.redis.database import RedisDatabase
 from targets.custom.target import CustomDatabase
 

@@ -1,7 +1,5 @@
 """Executes the steps of a description: programs, HTTP requests, Redis commands, driver requests."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import http.client

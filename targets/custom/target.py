@@ -1,7 +1,5 @@
 """Operates the cluster that a test file describes: starts it, finds its leader, changes members."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import re

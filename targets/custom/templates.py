@@ -1,7 +1,5 @@
 """Expands the placeholders of a description with the addresses of one run."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace

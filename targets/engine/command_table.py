@@ -4,8 +4,6 @@ It extends `commands`, the table that the checkers' models use, with Redis funct
 commands that expose internal representations. The models check only what commands do to keys.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 from functools import lru_cache
 from typing import Any

@@ -1,7 +1,5 @@
 """The command table of the Python engine, for each server version that it emulates."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from functools import lru_cache
 from typing import Final

@@ -10,8 +10,6 @@ that the script calls. Most commands are known by name to be cheap (`cheap_comma
 estimated only in a transaction.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from typing import Any, Final
 

@@ -6,8 +6,6 @@ than sorting it, so a count alone cannot identify slow work. A weight must be ri
 factor of four; `benchmarks/command_costs.py --verbose` compares estimates with measured times.
 """
 
-from __future__ import annotations
-
 import random
 import re
 from collections import deque

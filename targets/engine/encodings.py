@@ -4,8 +4,6 @@ This engine has one representation per type, so the encoding is computed on dema
 were newly built. Redis differs in that it does not return to a packed form when a value shrinks.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Collection, Iterable
 from typing import Final, NamedTuple

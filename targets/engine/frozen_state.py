@@ -5,8 +5,6 @@ which it runs. Copying and re-encoding all keys after each command would dominat
 check, so a state shares every unwritten key with its successor.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Container, Hashable, Iterable, Mapping
 from operator import attrgetter

@@ -9,8 +9,6 @@ History lines are text, and should be short. An argument (`Word`) has one of thr
 A long string in a reply is replaced by its prefix, size and digest.
 """
 
-from __future__ import annotations
-
 import hashlib
 import re
 from collections.abc import Iterable, Sequence

@@ -6,8 +6,6 @@ the engine uses only while notifications are enabled. Commands therefore need no
 pay nothing when they are off.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from typing import Any, Final
 

@@ -1,7 +1,5 @@
 """Parses numeric command arguments as strictly as Redis does."""
 
-from __future__ import annotations
-
 import math
 
 from harness.redis.resp import Error

@@ -4,8 +4,6 @@ An engine has no connections, replication, logs or disks. `python` implements on
 server's process. An engine can also be a separate process, since `execute` may return an awaitable.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import (
     Awaitable,

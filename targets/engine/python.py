@@ -1,7 +1,5 @@
 """The Python implementation of the engine, which runs in its server's process."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable, Container, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """The data of the Python engine: keys, values and expiry times."""
 
-from __future__ import annotations
-
 import heapq
 from collections import defaultdict
 from collections.abc import Callable, Collection, Iterator

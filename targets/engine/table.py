@@ -5,8 +5,6 @@ tables, and a server merges its own. `R` is the type of the implementations. An 
 implementation takes a call and a command; a server's takes the server, a session and a command.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Final

@@ -1,7 +1,5 @@
 """Summarizes the values of keys, for generating command arguments and describing states."""
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Iterable, Sequence
 from functools import lru_cache

@@ -1,7 +1,5 @@
 """The in-memory representations of Redis's data types."""
 
-from __future__ import annotations
-
 from collections import Counter, deque
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """The Redis or Valkey version that an engine emulates."""
 
-from __future__ import annotations
-
 import re
 from typing import Final
 

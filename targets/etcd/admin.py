@@ -1,7 +1,5 @@
 """Administrative requests. They use etcd's JSON gateway, so they need no client library."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import http.client

@@ -1,7 +1,5 @@
 """The workloads' operations as requests of etcd's gRPC API."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any
 

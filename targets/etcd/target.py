@@ -1,7 +1,5 @@
 """Starts an etcd cluster, finds its leader and changes its members."""
 
-from __future__ import annotations
-
 import contextlib
 import importlib.util
 import math

@@ -1,7 +1,5 @@
 """The workload `log` on etcd's watches."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from typing import Any

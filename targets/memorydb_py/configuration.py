@@ -1,7 +1,5 @@
 """The `--option` values of the reference MemoryDB: settings, snapshots and shards."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import NamedTuple
 

@@ -3,8 +3,6 @@
 `Deployment` and `AttachedDeployment` have the same interface, so callers need not distinguish them.
 """
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import replace

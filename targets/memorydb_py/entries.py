@@ -5,8 +5,6 @@ applied together. The other entries record leadership changes and slot migration
 are lists that begin with a number.
 """
 
-from __future__ import annotations
-
 import zlib
 from collections.abc import Sequence
 from typing import Any, NamedTuple

@@ -9,8 +9,6 @@ violation from any other crash.
 The checks also run in real processes, so each must be as cheap as a comparison.
 """
 
-from __future__ import annotations
-
 VIOLATION_PREFIX = "invariant: "  # prefix of the last log line after a violation
 
 

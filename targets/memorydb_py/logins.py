@@ -1,7 +1,5 @@
 """The users of the nodes that the harness starts, from --user, --password and --acl-file."""
 
-from __future__ import annotations
-
 import os
 import secrets
 from dataclasses import replace

@@ -4,8 +4,6 @@ Each operation sends a command over the harness's admin connections, which bypas
 The log decides the outcome, so the operation then polls the nodes until they show the result.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Sequence
 from typing import Any

@@ -1,7 +1,5 @@
 """Collects proof that two nodes serve as the primary of one shard during start-up."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from harness.db import ViolationAtStart

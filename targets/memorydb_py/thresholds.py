@@ -8,8 +8,6 @@ defaults. For example, a replica that restores a snapshot waits for the longest 
 Processes with different thresholds can therefore safely share a shard.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, fields
 

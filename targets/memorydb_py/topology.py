@@ -5,8 +5,6 @@ primary may still claim the role for a while. The node that most recently began 
 primary is taken as the primary, because the other node's lease has expired by then.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace

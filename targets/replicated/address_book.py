@@ -1,7 +1,5 @@
 """Maps the addresses that running servers report to processes, whose addresses may change."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from typing import NamedTuple

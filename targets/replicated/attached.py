@@ -4,8 +4,6 @@ The harness did not choose their roles and is not their only operator, so it fin
 polling the nodes.
 """
 
-from __future__ import annotations
-
 import asyncio
 import secrets
 from collections import defaultdict

@@ -5,8 +5,6 @@ connections, including a stale primary. In mode `sentinels`, only the node that 
 Sentinels name does, and its connections are closed when it loses that majority.
 """
 
-from __future__ import annotations
-
 import asyncio
 import shutil
 from collections.abc import Callable, Mapping, Sequence

@@ -4,8 +4,6 @@ A subclass defines how to start a node (`spec`). Everything else uses only INFO 
 single node needs neither.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import Callable, Iterable, Mapping, Sequence

@@ -1,7 +1,5 @@
 """The server binary of each node, including per-node binaries and upgrades."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from functools import cache
 from pathlib import Path, PurePath

@@ -5,8 +5,6 @@ Otherwise they would all query at once when the primary fails, and on a busy mac
 would time out.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import Counter
 from collections.abc import Callable, Coroutine, Mapping, Sequence

@@ -7,8 +7,6 @@ replicas. If there are none, the harness configures replicas with REPLICAOF. The
 RESP, and several nodes also need ROLE.
 """
 
-from __future__ import annotations
-
 import re
 import shlex
 import shutil

@@ -1,7 +1,5 @@
 """Discovers servers from seed addresses: through a cluster, Sentinels, or a primary."""
 
-from __future__ import annotations
-
 import contextlib
 import re
 from collections.abc import Callable, Container, Iterator, Mapping, Sequence

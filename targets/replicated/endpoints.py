@@ -1,7 +1,5 @@
 """Follows the primary behind names that may move, such as a primary and a reader endpoint."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from typing import NamedTuple

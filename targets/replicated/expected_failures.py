@@ -4,8 +4,6 @@ Each weakness is asked about one promotion or restart that may have caused a vio
 docs/design/failover-rules.md. `Hunting.fails_by_design` instead asks about kinds of fault.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any, Final
 

@@ -5,8 +5,6 @@ generated from it. It has only conditions that the servers' replies establish, a
 in tests/simulation/real_servers/test_failover_obstacles.py provokes.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Final, NamedTuple
 

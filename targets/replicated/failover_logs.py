@@ -1,7 +1,5 @@
 """Quotes the reasons that servers log when they do not replace a primary."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import re

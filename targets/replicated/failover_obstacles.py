@@ -5,8 +5,6 @@ The conditions follow `sentinelCheckObjectivelyDown`, `sentinelStartFailoverIfNe
 Sentinel or replica without an obstacle suffices for a failover, so the best placed one is reported.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Final, NamedTuple

@@ -3,8 +3,6 @@
 They follow the servers' documentation and redis.conf. Hunts stay within these guarantees.
 """
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Collection, Iterable, Mapping
 from typing import Final

@@ -1,7 +1,5 @@
 """Identifies a server by what it reports, because a name may move to another server."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass
 

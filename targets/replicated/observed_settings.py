@@ -4,8 +4,6 @@ The servers are queried, because included files, old names and each version's de
 configuration hard to predict. Only the listed names are requested, so no password is ever read.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping, Sequence
 from typing import Final
 

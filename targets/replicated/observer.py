@@ -4,8 +4,6 @@ It reads the replies to the polls that the harness sends anyway, so it changes n
 `global-invariants` applies the rules, because they depend on the run's faults.
 """
 
-from __future__ import annotations
-
 import re
 from collections import deque
 from collections.abc import Callable, Iterator, Mapping

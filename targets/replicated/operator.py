@@ -6,8 +6,6 @@ its reply times out, and giving up then would leave two primaries. So the harnes
 nodes, and repeats the role change before it checks recovery. If that fails, the run is unknown.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import Collection, Iterator, Sequence

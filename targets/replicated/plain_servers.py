@@ -1,7 +1,5 @@
 """Redis, Sentinel and Cluster as a reader runs them without the harness; see `history.by_hand`."""
 
-from __future__ import annotations
-
 import re
 import shlex
 from collections.abc import Callable, Collection, Mapping, Sequence

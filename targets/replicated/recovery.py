@@ -5,8 +5,6 @@ replication history. A chained replica reports the replication id of the primary
 chain, so the id shows where a chain leads without any comparison of addresses.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping, Sequence
 

@@ -1,7 +1,5 @@
 """The harness' view of replication: the primaries, their succession, and replica lag."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace

@@ -4,8 +4,6 @@ Providers of managed services document neither ROLE nor most fields of INFO, so 
 without each of them.
 """
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Sequence
 from typing import Final, NamedTuple

@@ -4,8 +4,6 @@ Other clients may still be writing, so the primary changes only by FAILOVER, whi
 until the replica has caught up. Any step that could lose a write is left to the user.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import Collection, Iterator, Mapping

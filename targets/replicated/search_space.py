@@ -4,8 +4,6 @@ A hunt opens with the first workload of each scenario, in the order of this file
 in their options too, so that the opening runs cover the ways of replicating and saving data.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from functools import partial
 from itertools import cycle

@@ -8,8 +8,6 @@ for itself is not trusted: a replaced primary is demoted only seconds later.
 finds running ones.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import Callable, Collection, Mapping, Sequence

@@ -1,7 +1,5 @@
 """Attaches to Sentinels, and to their servers, that the harness did not start."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any

@@ -5,8 +5,6 @@ every 10 s. The node must therefore become a replica of the current primary, as 
 a Kubernetes pod arranges. The Sentinels keep listing the old address as a replica that is down.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import Awaitable, Callable, Collection, Sequence

@@ -5,8 +5,6 @@ process keeps its file. With the original file, a former primary would return as
 Sentinel would forget its peers and its votes.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 from pathlib import PurePath
 from typing import Final

@@ -1,7 +1,5 @@
 """Queries Sentinels for the reason why they do not replace a primary."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Collection, Mapping
 from typing import Any, Final, NamedTuple

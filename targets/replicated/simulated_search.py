@@ -5,8 +5,6 @@ therefore have few clients and nodes, low rates, and timeouts short enough for m
 Fault-free scenarios are omitted, because the simulator adds nothing to them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from itertools import cycle
 from typing import Any, Final

@@ -1,7 +1,5 @@
 """The settings that a real server needs in the simulator, and those that it cannot have there."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from typing import Final

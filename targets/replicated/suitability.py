@@ -1,7 +1,5 @@
 """Finds out, without changing attached servers, which faults they permit and survive."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import Mapping, Sequence

@@ -7,8 +7,6 @@ then explains that the settings allow this (`volatile`), because such data loss 
 bug. With --config, the user's file takes the place of these settings.
 """
 
-from __future__ import annotations
-
 import asyncio
 import math
 import os

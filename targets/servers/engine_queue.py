@@ -6,8 +6,6 @@ event loop iteration per command. Work is therefore written as a generator, and 
 results are awaited.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import AsyncIterator, Awaitable, Callable, Generator

@@ -14,8 +14,6 @@ executing them. Writes that arrive in bursts are read at once, because the delay
 time of every commit.
 """
 
-from __future__ import annotations
-
 import asyncio
 import socket
 from collections.abc import Callable, Sequence

@@ -1,7 +1,5 @@
 """Options of a server, as fields of a dataclass with a description."""
 
-from __future__ import annotations
-
 import difflib
 from collections.abc import Collection
 from dataclasses import field, fields

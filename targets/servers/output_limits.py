@@ -1,7 +1,5 @@
 """client-output-buffer-limit: how many bytes of replies a client may leave unread."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from functools import lru_cache

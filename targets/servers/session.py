@@ -8,8 +8,6 @@ A client that reads no replies can still send. Some clients read only after they
 everything, so refusing their input would deadlock. Their commands are queued instead.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """The counters of a server, for INFO."""
 
-from __future__ import annotations
-
 from collections import defaultdict, deque
 from itertools import accumulate
 

@@ -1,7 +1,5 @@
 """MULTI and WATCH: the commands that sessions have queued, and the keys that they watch."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from typing import Any, Final, NamedTuple
 

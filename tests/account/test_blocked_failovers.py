@@ -1,7 +1,5 @@
 """The stages of a blocked failover, and the length that "Longest outage" prints."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

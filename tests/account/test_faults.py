@@ -1,7 +1,5 @@
 """The account's bounds enclose the times at which faults were really active."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

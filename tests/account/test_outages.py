@@ -1,7 +1,5 @@
 """The servers' state decides a limit between an outage's bounds, and all checks agree on them."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

@@ -1,7 +1,5 @@
 """Reads are classified by the writes in flight on their key, as a direct count does."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

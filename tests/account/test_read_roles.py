@@ -1,7 +1,5 @@
 """Reads without a reported role take their role from the routes of the run."""
 
-from __future__ import annotations
-
 import pytest
 
 from harness.account.primaries import Primaries

@@ -1,7 +1,5 @@
 """The types of the calibration table, and the function that runs a scenario."""
 
-from __future__ import annotations
-
 import io
 import json
 import shlex

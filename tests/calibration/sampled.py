@@ -1,7 +1,5 @@
 """Checks an application's recording again among unrelated reads, with and without sampling."""
 
-from __future__ import annotations
-
 import copy
 import heapq
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """The systems under test. Each is a context manager that yields arguments for `harness run`."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, contextmanager
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """The calibration table: each defect, the scenario that exposes it, and the expected result."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from tests.calibration.runs import INVALID, UNKNOWN, Row, Scenario

@@ -1,7 +1,5 @@
 """Runs each defect of the calibration table, and each correct twin."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Correct systems are valid under every accepted option, and futile workloads are refused."""
 
-from __future__ import annotations
-
 import math
 from pathlib import Path
 

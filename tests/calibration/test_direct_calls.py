@@ -1,7 +1,5 @@
 """By default, the verdict on a user's database does not depend on how its calls are intercepted."""
 
-from __future__ import annotations
-
 import json
 import platform
 import shutil

@@ -3,8 +3,6 @@
 Every test expects the same verdict from both interceptors.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import sys

@@ -4,8 +4,6 @@ Each defect is a separate target in `tests/extensions/faulty_servers.py`: a simu
 violates one guarantee without any injected fault.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -3,8 +3,6 @@
 The bugs cause incorrect replies about blocking commands, stream entries and TTLs.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

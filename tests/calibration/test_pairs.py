@@ -1,7 +1,5 @@
 """Every check that can fail a build fails on a broken system, and passes on its correct twin."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from types import ModuleType
 

@@ -3,8 +3,6 @@
 The tests read the terminal's output, because that is what the store's author sees.
 """
 
-from __future__ import annotations
-
 import re
 import sys
 from collections.abc import Iterator, Mapping, Sequence

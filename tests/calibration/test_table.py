@@ -1,7 +1,5 @@
 """Checks the calibration table itself, because most of its rows run only nightly."""
 
-from __future__ import annotations
-
 import re
 import tomllib
 

@@ -4,8 +4,6 @@ A hunt finds the same violations as without Dask, even if a worker is killed. Th
 workers get an explicit local address, because they would otherwise look up the external address.
 """
 
-from __future__ import annotations
-
 import json
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """The loop that executes jobs: capacity, resuming, and jobs that depend on earlier results."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor

@@ -1,7 +1,5 @@
 """Separate bugs in one run are told apart from the consequences of a single bug."""
 
-from __future__ import annotations
-
 import pytest
 
 from harness.campaigns.independent import fingerprint, independent_violations

@@ -1,7 +1,5 @@
 """A stored run leads with the failure that its campaign reports, in every later command."""
 
-from __future__ import annotations
-
 import html
 import os
 import re

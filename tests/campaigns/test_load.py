@@ -1,7 +1,5 @@
 """The number of parallel real runs follows the load of a modelled machine."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 

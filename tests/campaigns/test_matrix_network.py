@@ -1,7 +1,5 @@
 """The simulated columns of a comparison share one network."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

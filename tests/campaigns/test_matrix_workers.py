@@ -1,7 +1,5 @@
 """The simulated runs of a matrix share worker processes, and do not affect each other."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """The outcome of one run of `harness hunt`, the fuzzer."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """A real run is first cut short and loses its faults, while the workload generates operations."""
 
-from __future__ import annotations
-
 import contextlib
 import random
 from collections.abc import Callable, Iterator

@@ -1,7 +1,5 @@
 """A failure that does not always reproduce is minimized by repeated trials."""
 
-from __future__ import annotations
-
 import contextlib
 import random
 import shlex

@@ -1,7 +1,5 @@
 """A seed gives the same simulated run in any process, Python version or RESP parser."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import json

@@ -1,7 +1,5 @@
 """A shrunk run still shows its violation, and is minimal."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Calls in worker processes: results, exceptions and crashes."""
 
-from __future__ import annotations
-
 import contextlib
 import gc
 import os

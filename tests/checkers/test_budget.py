@@ -1,7 +1,5 @@
 """The time and memory limits of a check."""
 
-from __future__ import annotations
-
 import signal
 import sys
 import time

@@ -1,7 +1,5 @@
 """Faults that hit only shards without data are no evidence."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

@@ -1,7 +1,5 @@
 """The messages and tables of operations with which checkers report violations."""
 
-from __future__ import annotations
-
 from collections import Counter
 
 import pytest

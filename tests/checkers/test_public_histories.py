@@ -1,7 +1,5 @@
 """Public recorded histories with known verdicts, read from HARNESS_PUBLIC_HISTORIES."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Every check cites its most harmful and clearest counterexample, and all outputs agree on it."""
 
-from __future__ import annotations
-
 import json
 import random
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The scope of a run: what it tested, and what the user requested that it did not test."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import Any
 

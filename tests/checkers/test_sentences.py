@@ -1,7 +1,5 @@
 """The explanations of small violations must be true of the history in every detail."""
 
-from __future__ import annotations
-
 import re
 from typing import Any
 

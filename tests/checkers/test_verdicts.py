@@ -1,7 +1,5 @@
 """Coverage, the composition of verdicts, exit codes, JUnit, availability, and performance."""
 
-from __future__ import annotations
-
 import sys
 from itertools import product
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Counterexamples of all checkers share one format, and survive being stored as JSON."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import msgspec

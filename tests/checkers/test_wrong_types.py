@@ -1,7 +1,5 @@
 """Values of unexpected types get a verdict or a one-line error, with every model and level."""
 
-from __future__ import annotations
-
 import copy
 import json
 import random

@@ -1,7 +1,5 @@
 """`again` has the user's own arguments, resolves to the same run, and shows no secret."""
 
-from __future__ import annotations
-
 import shlex
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Regression tests for `harness check` on histories from other tools."""
 
-from __future__ import annotations
-
 import gzip
 import json
 import re

@@ -1,7 +1,5 @@
 """The outputs for CI in each situation: exit code, JUnit XML, summary and JSON."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

@@ -1,7 +1,5 @@
 """Each command accepts each option that selects a system, or rejects it with the reason."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import shlex

@@ -1,7 +1,5 @@
 """The command line: its exit codes, its output, and the files it leaves."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import math

@@ -1,7 +1,5 @@
 """`harness compare` follows the pass rule, and matches tests whose names have changed."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Sequence
 from pathlib import Path

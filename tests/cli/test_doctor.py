@@ -1,7 +1,5 @@
 """How `harness doctor` reports the programs that it probes."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

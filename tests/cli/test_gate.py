@@ -1,7 +1,5 @@
 """--gate, explicit requests and a checker's exception, through the commands and the library."""
 
-from __future__ import annotations
-
 import json
 import shutil
 from xml.etree import ElementTree as ET

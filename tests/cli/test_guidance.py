@@ -1,7 +1,5 @@
 """Mistaken input gets a short message that leads to the right name, file or page."""
 
-from __future__ import annotations
-
 import re
 import tomllib
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Help: it fits the terminal, its options are grouped, and its examples are valid commands."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """`harness hunt`: its output, its stored files and its usage errors."""
 
-from __future__ import annotations
-
 import json
 import shlex
 import subprocess

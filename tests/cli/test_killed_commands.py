@@ -4,8 +4,6 @@ Each command runs in a folder of its own, which also holds its temporary files. 
 processes are those that use this folder. `campaigns/test_dask.py` covers remote workers.
 """
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

@@ -1,7 +1,5 @@
 """`harness report` finds the latest run or matrix, and opens its page."""
 
-from __future__ import annotations
-
 import webbrowser
 
 import pytest

@@ -1,7 +1,5 @@
 """On Python 3.15, the commands that simulate nothing import lazily, and print the same."""
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

@@ -1,7 +1,5 @@
 """The descriptions and environments that `harness list` shows."""
 
-from __future__ import annotations
-
 import re
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """`harness matrix` and `harness compare`."""
 
-from __future__ import annotations
-
 import json
 import shutil
 from pathlib import Path

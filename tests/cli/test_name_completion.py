@@ -1,7 +1,5 @@
 """Shell completion of names on the command line, and suggestions for misspelt names."""
 
-from __future__ import annotations
-
 import pytest
 from click.shell_completion import ShellComplete
 

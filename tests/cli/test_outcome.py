@@ -1,7 +1,5 @@
 """Every output leads with the outcome that set the exit code, and cites one counterexample."""
 
-from __future__ import annotations
-
 import html
 import itertools
 import json

@@ -1,7 +1,5 @@
 """An output replaces only an empty file, or a file of its own kind."""
 
-from __future__ import annotations
-
 import gzip
 import os
 from pathlib import Path

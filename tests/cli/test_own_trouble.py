@@ -1,7 +1,5 @@
 """A problem of the harness itself neither changes a verdict's exit code nor looks like one."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import subprocess

@@ -1,7 +1,5 @@
 """The command that a run prints for its reproduction parses to the same specification."""
 
-from __future__ import annotations
-
 import shlex
 from typing import Any
 

@@ -1,7 +1,5 @@
 """No secret reaches a stored file or an output, and a repetition takes its secrets again."""
 
-from __future__ import annotations
-
 import json
 import os
 import shlex

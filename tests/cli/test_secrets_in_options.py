@@ -4,8 +4,6 @@ The options come from the command's declaration and the fields from the types, s
 tested as soon as it exists.
 """
 
-from __future__ import annotations
-
 import itertools
 import json
 import shutil

@@ -1,7 +1,5 @@
 """The commands work with real servers in the simulator, and every output says what is modelled."""
 
-from __future__ import annotations
-
 import itertools
 import json
 import re

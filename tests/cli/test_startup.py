@@ -1,7 +1,5 @@
 """Short commands must not import slow modules. `benchmarks/startup.py` measures their CPU time."""
 
-from __future__ import annotations
-
 import itertools
 import json
 import os

@@ -1,7 +1,5 @@
 """Output on a terminal is wrapped, and ends with the outcome."""
 
-from __future__ import annotations
-
 import contextlib
 import io
 import os

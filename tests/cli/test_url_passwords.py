@@ -1,7 +1,5 @@
 """No error repeats the password of a URL, wherever the user has put the URL."""
 
-from __future__ import annotations
-
 import random
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """A driver with a client-side cache, which either obeys or ignores invalidation messages."""
 
-from __future__ import annotations
-
 import json
 import os
 import socket

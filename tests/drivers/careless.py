@@ -3,8 +3,6 @@
 It sends every tenth command twice, or returns a wrong result for every tenth call.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import sys

@@ -6,8 +6,6 @@ The options are those of the environment, such as `hosts`, named like the fields
 a separate program because some environments work only inside another network namespace.
 """
 
-from __future__ import annotations
-
 import asyncio
 import sys
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Fixtures for environment tests: Docker, SSH hosts and Kubernetes in network namespaces."""
 
-from __future__ import annotations
-
 import contextlib
 import io
 import json

@@ -4,8 +4,6 @@ The times exclude the time that injecting and healing take, because `whole_plan.
 clock during both.
 """
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """A connection that its client has abandoned must not delay the fault proxy."""
 
-from __future__ import annotations
-
 import os
 import socket
 import sys

@@ -1,7 +1,5 @@
 """Failed connection attempts and half-open connections of applications, on real sockets."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import os

@@ -4,8 +4,6 @@ The evidence is the servers' own statistics, which also count rejected commands 
 scripts and transactions.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Every kind of target attaches through --nodes, Compose and SSH services."""
 
-from __future__ import annotations
-
 import contextlib
 import shlex
 import shutil

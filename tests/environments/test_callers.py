@@ -1,7 +1,5 @@
 """When processes share a proxy port, the proxy identifies the process that connected."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

@@ -1,7 +1,5 @@
 """The `command` fault against a real server. tests/native has the property tests of its stream."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 import time

@@ -1,7 +1,5 @@
 """Runs against Compose projects: with Sentinels, and with an unreachable container network."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

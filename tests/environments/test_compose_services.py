@@ -1,7 +1,5 @@
 """Applications that are services of a Compose project, and connect by service name."""
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

@@ -1,7 +1,5 @@
 """A run that could destroy the data of running servers is refused, unless the user consents."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections.abc import Iterator

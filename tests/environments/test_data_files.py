@@ -1,7 +1,5 @@
 """File faults change exactly the bytes that they report, and only in files that the run created."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 import subprocess

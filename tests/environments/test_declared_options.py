@@ -1,7 +1,5 @@
 """Command-line options that environments declare, including those of installed packages."""
 
-from __future__ import annotations
-
 import itertools
 import json
 import os

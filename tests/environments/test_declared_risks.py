@@ -1,7 +1,5 @@
 """Every fault and workload has a risk to existing data, and the harmless ones leave it intact."""
 
-from __future__ import annotations
-
 import shlex
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """Packets between two namespaces are delayed, throttled, repeated and reordered without netem."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 import sys

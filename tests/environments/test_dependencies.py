@@ -1,7 +1,5 @@
 """The files that must be copied to run a server on another machine."""
 
-from __future__ import annotations
-
 from importlib.machinery import PathFinder
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Every command that injects faults first prints where they go."""
 
-from __future__ import annotations
-
 import json
 import shlex
 import subprocess

@@ -1,7 +1,5 @@
 """Tests the detection of connections and files that faults cannot reach."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

@@ -1,7 +1,5 @@
 """Nodes in containers, started either by the run or by the user."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

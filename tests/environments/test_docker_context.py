@@ -1,7 +1,5 @@
 """The harness uses the engine that the `docker` command would use, or refuses."""
 
-from __future__ import annotations
-
 import hashlib
 import json
 import random

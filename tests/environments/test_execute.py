@@ -1,7 +1,5 @@
 """Every environment that starts real processes runs arbitrary programs in the same way."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

@@ -4,8 +4,6 @@ A sample of the faults runs in sequence from a plan. Another test does this for 
 target; a fault that had no effect then gets a run of its own, with random arguments.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Sequence
 from pathlib import Path

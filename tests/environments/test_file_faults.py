@@ -1,7 +1,5 @@
 """The faults `damage` and `wipe` on nodes: their plans, and each target's way to rejoin."""
 
-from __future__ import annotations
-
 import json
 import shutil
 from itertools import pairwise

@@ -1,7 +1,5 @@
 """The generated nftables and tc rules: their text, and their effect in the kernel."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 from pathlib import Path

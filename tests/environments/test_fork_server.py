@@ -1,7 +1,5 @@
 """A forked process behaves like an executed process, and no process outlives the harness."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

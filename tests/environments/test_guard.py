@@ -1,7 +1,5 @@
 """The guard process, which undoes faults when the harness is killed."""
 
-from __future__ import annotations
-
 import asyncio
 import resource
 import subprocess

@@ -1,7 +1,5 @@
 """Partitions by kernel firewall rules, between processes that have their own addresses."""
 
-from __future__ import annotations
-
 import asyncio
 from unittest.mock import AsyncMock
 

@@ -1,7 +1,5 @@
 """Every kind of known_hosts line, against a real sshd, with OpenSSH's client as the reference."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import shutil

@@ -4,8 +4,6 @@ The defects imitate public reports about charts and operators; see docs/findings
 Every run has only the permissions of the guide's Role.
 """
 
-from __future__ import annotations
-
 import json
 import re
 import shlex

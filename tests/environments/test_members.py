@@ -1,7 +1,5 @@
 """Identifying servers among members, and following members whose addresses change."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import socket

@@ -1,7 +1,5 @@
 """Nodes in network namespaces."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

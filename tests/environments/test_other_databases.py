@@ -1,7 +1,5 @@
 """Described databases under `harness up`, and in images. See also `test_valid_runs.py`."""
 
-from __future__ import annotations
-
 import json
 import re
 import shutil

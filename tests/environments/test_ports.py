@@ -1,7 +1,5 @@
 """The ports of local servers stay reserved during a run."""
 
-from __future__ import annotations
-
 import os
 import socket
 import subprocess

@@ -1,7 +1,5 @@
 """The recording proxy brackets writes with position probes, which the application cannot see."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import random

@@ -1,7 +1,5 @@
 """A run leaves an existing deployment as it was, or reports what changed."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import subprocess

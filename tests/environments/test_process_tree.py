@@ -1,7 +1,5 @@
 """Kills and pauses reach all descendants of a server, on this machine and by the ssh scripts."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import random

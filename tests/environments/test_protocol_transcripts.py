@@ -5,8 +5,6 @@ The last message is the request's reply. The proxy must rewrite `@addr`, must le
 and must reject the command FAIL. Position probes must change nothing that the client receives.
 """
 
-from __future__ import annotations
-
 import random
 import re
 import socket

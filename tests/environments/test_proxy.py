@@ -1,7 +1,5 @@
 """The fault proxy, byte by byte, against an echo server on real sockets."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import json

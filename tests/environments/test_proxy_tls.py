@@ -1,7 +1,5 @@
 """The fault proxy terminates the TLS of applications, and forwards plain bytes to servers."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import ssl

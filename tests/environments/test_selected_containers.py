@@ -1,7 +1,5 @@
 """Selecting the containers that Sentinels monitor, and restoring containers after a run."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

@@ -1,7 +1,5 @@
 """How environments obtain root privileges for the commands that they run locally."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """The simulated environment: its capabilities, and the measured effects of its faults."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import random

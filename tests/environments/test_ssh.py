@@ -1,7 +1,5 @@
 """Nodes on SSH hosts, which are three sshd processes in local network namespaces."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import signal

@@ -1,7 +1,5 @@
 """Reading the settings of a host from OpenSSH configuration files, which the tests create."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import shlex

@@ -1,7 +1,5 @@
 """A failed SSH login is a usage error for every kind of key, against an sshd on the loopback."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

@@ -1,7 +1,5 @@
 """The shell scripts for SSH hosts, executed on the local machine."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

@@ -1,7 +1,5 @@
 """A server that the user's own command starts may hold data, which needs the same consent."""
 
-from __future__ import annotations
-
 import json
 import re
 import sys

@@ -1,7 +1,5 @@
 """A local environment records the traffic of applications, and no other traffic."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

@@ -1,7 +1,5 @@
 """Every registered environment and target has a run that is valid under faults."""
 
-from __future__ import annotations
-
 import shutil
 from dataclasses import dataclass
 from pathlib import Path

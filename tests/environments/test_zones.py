@@ -1,7 +1,5 @@
 """The placement of hosts in availability zones, and the option that enables them."""
 
-from __future__ import annotations
-
 import random
 from collections import Counter
 from collections.abc import Iterable

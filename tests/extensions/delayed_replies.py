@@ -1,7 +1,5 @@
 """Targets whose servers execute failover commands, but whose replies reach the harness late."""
 
-from __future__ import annotations
-
 import time
 from typing import Any
 

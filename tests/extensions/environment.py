@@ -1,7 +1,5 @@
 """An environment in one file: nodes are tasks in the harness' own event loop, on real sockets."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 import time

@@ -1,7 +1,5 @@
 """Variants of the reference MemoryDB with a correct log and a faulty command engine."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from harness.host import Host

@@ -1,7 +1,5 @@
 """Faulty variants of `redis-model`, each of which violates one guarantee."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import replace
 from typing import Any

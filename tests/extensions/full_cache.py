@@ -1,7 +1,5 @@
 """Targets that drop keys, either by configured eviction or without any reason."""
 
-from __future__ import annotations
-
 from harness.history.events import Evicted
 from tests.extensions.faulty_servers import TargetDropsWrites as Forgetful
 

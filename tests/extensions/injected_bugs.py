@@ -3,8 +3,6 @@
 Each bug is a function that patches MemoryDB in this process with pytest's `monkeypatch`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from typing import Any, NamedTuple
 

@@ -1,7 +1,5 @@
 """A list store whose replicas lag, and whose client, like a driver, reports no roles."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Sequence
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """A listener that prints the number of operations per second as a bar."""
 
-from __future__ import annotations
-
 import sys
 from typing import TextIO
 

@@ -1,7 +1,5 @@
 """An in-memory transaction log for simulated runs, and a MemoryDB target that uses it."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Mapping, Sequence
 

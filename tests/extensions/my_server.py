@@ -1,7 +1,5 @@
 """A target for your own server, with one primary and its replicas."""
 
-from __future__ import annotations
-
 import harness
 from targets.replicated.operator import OperatorFailover
 

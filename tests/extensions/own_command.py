@@ -3,8 +3,6 @@
 `python -m tests.extensions.own_command` runs one of the target's processes.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 from harness.host import Host

@@ -1,7 +1,5 @@
 """A database and a client for a store that does not speak Redis' protocol."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import sys

@@ -7,8 +7,6 @@ it survives a kill, but they never call fsync.
     python paxos_store.py NODE QUORUM n1=HOST:PORT n2=HOST:PORT ...
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import json

@@ -1,7 +1,5 @@
 """Renders a run's report as plain text, using only the JSON document of `harness.report.data`."""
 
-from __future__ import annotations
-
 from typing import Any
 
 

@@ -1,7 +1,5 @@
 """A custom environment with its own option, which assigns each simulated node to a rack."""
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from harness.environments.protocol import EnvironmentOptions

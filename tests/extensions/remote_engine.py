@@ -4,8 +4,6 @@ Each node forwards a few commands to its own redis-server. `python -m
 tests.extensions.remote_engine` runs one node.
 """
 
-from __future__ import annotations
-
 import asyncio
 import ctypes
 import signal

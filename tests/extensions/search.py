@@ -1,7 +1,5 @@
 """Minimizes a failing plan: removes its faults for as long as the run still fails."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import msgspec

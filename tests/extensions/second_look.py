@@ -1,7 +1,5 @@
 """A custom phase that makes the verdict unknown if the nodes have different numbers of keys."""
 
-from __future__ import annotations
-
 from harness.history.events import Doubt
 from harness.running.context import RunContext
 from harness.running.healing import heal

@@ -1,7 +1,5 @@
 """Targets with two independent shards, each with half of the slots and half of the nodes."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from harness.topology import SLOTS, Shard

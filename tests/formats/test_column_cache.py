@@ -1,7 +1,5 @@
 """Tests that a cached parse of a history file is used only for the history it was built from."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Tests that exported histories match the formats of other tools and keep their verdict."""
 
-from __future__ import annotations
-
 import contextlib
 import csv
 import io

@@ -1,7 +1,5 @@
 """Tests reading and writing the history formats of other tools, and the errors for bad files."""
 
-from __future__ import annotations
-
 import random
 import re
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Tests parsing and preprocessing of the histories that Jepsen prints and logs."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests that the C++ and Python parsers of history files produce the same histories."""
 
-from __future__ import annotations
-
 import json
 import random
 import time

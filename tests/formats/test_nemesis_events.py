@@ -1,7 +1,5 @@
 """The nemesis events of an imported history appear in the explanation of its violation."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Errors that are definite replies, and writes with a condition."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

@@ -1,7 +1,5 @@
 """The export of each workload's history has the verdict of the original, without any option."""
 
-from __future__ import annotations
-
 import random
 from pathlib import Path
 

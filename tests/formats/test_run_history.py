@@ -1,7 +1,5 @@
 """A run that is read as columns has the same content as one that is read line by line."""
 
-from __future__ import annotations
-
 import random
 from itertools import pairwise
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Readers combine arguments and results as the model declares."""
 
-from __future__ import annotations
-
 import csv
 import json
 

@@ -1,7 +1,5 @@
 """Tests histories in tables, as databases, spreadsheets and data frames save them."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

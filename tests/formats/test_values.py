@@ -1,7 +1,5 @@
 """Tests values in history files: equality, size limits, and matching replies to invocations."""
 
-from __future__ import annotations
-
 import time
 from decimal import Decimal
 from pathlib import Path

@@ -3,8 +3,6 @@
 Repeats of the same crash must be attributed to the same cause.
 """
 
-from __future__ import annotations
-
 import random
 
 import pytest

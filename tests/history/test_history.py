@@ -1,7 +1,5 @@
 """Tests writing, reading and pairing operations, including truncated history files."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

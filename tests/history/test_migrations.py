@@ -3,8 +3,6 @@
 Complete stored runs are tested in tests/stored.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

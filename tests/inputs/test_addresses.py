@@ -1,7 +1,5 @@
 """Parsing of server addresses and URLs, which must never reveal a password."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

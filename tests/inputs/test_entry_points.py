@@ -1,7 +1,5 @@
 """Compares the harness's entry point discovery with `importlib.metadata`."""
 
-from __future__ import annotations
-
 import importlib.metadata
 import os.path
 import shutil

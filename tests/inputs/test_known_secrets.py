@@ -1,7 +1,5 @@
 """The redactor of everything that is stored or printed."""
 
-from __future__ import annotations
-
 import base64
 import html
 import json

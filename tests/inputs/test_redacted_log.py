@@ -1,7 +1,5 @@
 """Redaction hides no output from the checks, and loses none."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import subprocess

@@ -1,7 +1,5 @@
 """Printed remedies keep the data of a real server, if a user follows them literally."""
 
-from __future__ import annotations
-
 import ast
 import contextlib
 import re

@@ -1,7 +1,5 @@
 """User files never shadow harness modules, and errors in user code report their location."""
 
-from __future__ import annotations
-
 import ast
 import os
 import subprocess

@@ -1,7 +1,5 @@
 """Secrets in a known format are removed wherever they come from, and other text stays."""
 
-from __future__ import annotations
-
 import base64
 import html
 import json

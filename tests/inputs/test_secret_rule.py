@@ -1,7 +1,5 @@
 """The rule that finds secrets, and the placeholders that replace them."""
 
-from __future__ import annotations
-
 import json
 import shlex
 

@@ -1,7 +1,5 @@
 """All TLS clients accept and refuse the same certificates, whatever the defaults of Python are."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import json

@@ -1,7 +1,5 @@
 """Parsing of durations, numbers, sizes and lists in option values."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st

@@ -5,8 +5,6 @@ It uses only the text, the history, and the operations and time span of the coun
 headline that matches no rule counts as false, so each new wording needs an entry in `RULES`.
 """
 
-from __future__ import annotations
-
 import re
 from itertools import pairwise, product
 

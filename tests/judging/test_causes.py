@@ -1,7 +1,5 @@
 """A loss, its cause and its remedy are named only with evidence."""
 
-from __future__ import annotations
-
 import random
 import re
 from types import SimpleNamespace

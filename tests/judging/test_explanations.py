@@ -1,7 +1,5 @@
 """Tests how violations are explained: stale read or lost write, duplicates, causes and terms."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

@@ -1,7 +1,5 @@
 """Availability states how much of the run the faults filled."""
 
-from __future__ import annotations
-
 import pytest
 
 from harness.checkers.health.availability import Availability

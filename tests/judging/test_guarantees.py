@@ -4,8 +4,6 @@ Under a fault for which the target guarantees nothing, anomalies are measured bu
 violations.
 """
 
-from __future__ import annotations
-
 import sys
 from pathlib import Path
 

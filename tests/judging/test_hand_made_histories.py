@@ -1,7 +1,5 @@
 """The verdicts that `harness check` gives for run folders with hand-written histories."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

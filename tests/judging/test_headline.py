@@ -3,8 +3,6 @@
 The headline must name the anomaly, the key, and the fault or promotion behind it.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -3,8 +3,6 @@
 A headline is the sentence that describes a violation.
 """
 
-from __future__ import annotations
-
 import random
 from itertools import islice
 

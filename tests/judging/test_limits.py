@@ -1,7 +1,5 @@
 """A valid headline names what the run did not test, and only what is certain."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

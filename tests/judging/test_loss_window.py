@@ -1,7 +1,5 @@
 """Tests when a value was written and lost, as inferred from the operations on its key."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

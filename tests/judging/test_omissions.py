@@ -1,7 +1,5 @@
 """A warning about a missing command agrees with the checks that ran without it."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

@@ -1,7 +1,5 @@
 """A warning names the faults that were planned to overlap, but never did."""
 
-from __future__ import annotations
-
 from unittest.mock import Mock
 
 import pytest

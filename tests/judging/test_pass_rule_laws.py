@@ -1,7 +1,5 @@
 """The laws of the pass rule, on one history of every workload, for every pair of options."""
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 import json

@@ -1,7 +1,5 @@
 """The laws of the pass rule, on random results of checks under random requirements."""
 
-from __future__ import annotations
-
 import itertools
 from typing import NamedTuple
 

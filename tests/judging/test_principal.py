@@ -1,7 +1,5 @@
 """Tests the principal results, and the outputs and comparisons that are built from them."""
 
-from __future__ import annotations
-
 import json
 import re
 from pathlib import Path

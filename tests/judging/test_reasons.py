@@ -1,7 +1,5 @@
 """Programs read the reason codes and the evidence of a verdict, never its wording."""
 
-from __future__ import annotations
-
 import ast
 import json
 import random

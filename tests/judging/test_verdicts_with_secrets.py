@@ -1,7 +1,5 @@
 """A variable that looks like a secret changes no verdict, in the run or in a later check."""
 
-from __future__ import annotations
-
 import shutil
 
 import pytest

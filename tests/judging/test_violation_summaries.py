@@ -1,7 +1,5 @@
 """Tests that the headline, timeline and impact summary of each violation match the history."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

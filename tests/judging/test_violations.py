@@ -1,7 +1,5 @@
 """The violations of a run are sorted by severity, with a description of each operation."""
 
-from __future__ import annotations
-
 from harness.checkers.datatypes.set import SetAccounting
 from harness.checkers.linearizability.checker import Linearizable
 from harness.checkers.verdict import Verdict

@@ -1,7 +1,5 @@
 """The transitions of each model for single operations."""
 
-from __future__ import annotations
-
 import pytest
 
 from harness.models.bank import Bank

@@ -1,7 +1,5 @@
 """Compares the unordered queue model with a brute-force search."""
 
-from __future__ import annotations
-
 import random
 import time
 

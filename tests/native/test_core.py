@@ -1,7 +1,5 @@
 """Builds and runs the unit tests of the C++ extension, with sanitizers and warnings as errors."""
 
-from __future__ import annotations
-
 import re
 import shutil
 import subprocess

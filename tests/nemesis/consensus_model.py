@@ -3,8 +3,6 @@
 The nodes share one copy of the data, and serve it while they receive heartbeats from a majority.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import itertools

@@ -1,7 +1,5 @@
 """A fault's requirement on the environment agrees with `isinstance`."""
 
-from __future__ import annotations
-
 import random
 from types import SimpleNamespace
 

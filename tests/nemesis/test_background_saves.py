@@ -1,7 +1,5 @@
 """A slow background save is sized by its keys, and records how long it lasted and may last."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import time

@@ -1,7 +1,5 @@
 """Tests the `buggify` fault, which makes a process take a legal action at a failpoint."""
 
-from __future__ import annotations
-
 import pytest
 
 from harness import pipeline

@@ -1,7 +1,5 @@
 """Tests the `chase` fault, and the hunt's scenarios for the recovery of the transaction log."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Faults and client routing for consensus groups, on the simulated `consensus_model`."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any

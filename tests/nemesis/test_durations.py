@@ -4,8 +4,6 @@ A duration is an argument in ms or seconds, or the hold between the injection an
 Simulated witnesses are exact. Witnesses on real servers assert only a generous lower bound.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import re

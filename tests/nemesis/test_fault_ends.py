@@ -1,7 +1,5 @@
 """When a fault ended, and until when it may have been active."""
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

@@ -1,7 +1,5 @@
 """A fault's definition declares the facts that checks use, and a run stores them."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from dataclasses import replace

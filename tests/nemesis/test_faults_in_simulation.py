@@ -1,7 +1,5 @@
 """Tests disk, clock, compound and resharding faults in simulated runs."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests how the `move-slots` fault chooses the slot range to migrate."""
 
-from __future__ import annotations
-
 import random
 from collections import Counter
 from pathlib import Path

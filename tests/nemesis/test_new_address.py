@@ -1,7 +1,5 @@
 """After `new-address`, clients and nodes find the node, and its old address stays dead."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 import socket

@@ -1,7 +1,5 @@
 """The description of a partition states exactly the links that it blocked."""
 
-from __future__ import annotations
-
 import random
 import re
 from itertools import product

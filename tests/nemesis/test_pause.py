@@ -1,7 +1,5 @@
 """Tests that a pause counts as ineffective if the node replies during it."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 from types import SimpleNamespace

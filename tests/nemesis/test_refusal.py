@@ -1,7 +1,5 @@
 """A refused fault has its real reason, and only environments that would help are recommended."""
 
-from __future__ import annotations
-
 import re
 
 import pytest

@@ -1,7 +1,5 @@
 """A requested failover runs once, and counts only if a new primary is observed."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from pathlib import Path

@@ -1,7 +1,5 @@
 """`terminate` lets a server shut down, kills it after the grace period, and is not a crash."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 import subprocess

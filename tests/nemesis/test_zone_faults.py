@@ -1,7 +1,5 @@
 """The faults on a whole availability zone."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

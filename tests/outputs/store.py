@@ -5,8 +5,6 @@
 Only the files that the outputs depend on are stored. The command of each run is in its `test.json`.
 """
 
-from __future__ import annotations
-
 import shutil
 import sys
 import tarfile

@@ -1,7 +1,5 @@
 """The complete outputs of stored runs equal their reviewed snapshots; see tests/README.md."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

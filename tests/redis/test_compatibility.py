@@ -1,7 +1,5 @@
 """Tests runs on servers that lack commands, or whose commands --without excludes."""
 
-from __future__ import annotations
-
 import asyncio
 import importlib.util
 import os

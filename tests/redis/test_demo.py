@@ -1,7 +1,5 @@
 """The `demo` command, with its scripted scenarios run on simulated servers."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 from xml.etree import ElementTree

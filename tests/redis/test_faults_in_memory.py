@@ -1,7 +1,5 @@
 """A server's death ends `config-set` and `client-pause`, in any order of events."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 from types import SimpleNamespace

@@ -1,7 +1,5 @@
 """Each variant of a register's read detects a server that does not delay that kind of reply."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

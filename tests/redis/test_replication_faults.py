@@ -1,7 +1,5 @@
 """`cut-replication`, `shutdown` and `config-set` on real servers that require an ACL user."""
 
-from __future__ import annotations
-
 import socket
 from collections.abc import Iterator
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Split requests are parsed natively, with the same result as in Python alone."""
 
-from __future__ import annotations
-
 import random
 from unittest import mock
 

@@ -1,7 +1,5 @@
 """`server-failover` on running servers whose Sentinel cannot be found."""
 
-from __future__ import annotations
-
 import asyncio
 from unittest.mock import AsyncMock, Mock
 

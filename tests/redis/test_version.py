@@ -1,7 +1,5 @@
 """Tests server versions, and the version ranges of known bugs."""
 
-from __future__ import annotations
-
 import pytest
 
 from harness.redis.info import parse_info_fields

@@ -1,7 +1,5 @@
 """Fixtures with every kind of page, for the browser tests."""
 
-from __future__ import annotations
-
 import socket
 import threading
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Tests the report's table of writes and items."""
 
-from __future__ import annotations
-
 from harness.history.results import Results, Verdict
 from harness.plugins.applications.report.account import Account, accounts
 

@@ -1,7 +1,5 @@
 """Every command and option that a run suggests is accepted by the real command line."""
 
-from __future__ import annotations
-
 import random
 import re
 import shlex

@@ -1,7 +1,5 @@
 """Untrusted text is displayed on every page, and never interpreted as markup or script."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from urllib.parse import quote

@@ -1,7 +1,5 @@
 """Every link and every table of every kind of page, from a folder and under `harness serve`."""
 
-from __future__ import annotations
-
 import shutil
 from collections.abc import Iterator
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Navigating the report of a failing run, by mouse and by keyboard alone."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Every kind of page in a browser: accessibility, screen sizes, printing and offline use."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

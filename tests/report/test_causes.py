@@ -1,7 +1,5 @@
 """A report's headline and its diagram attribute a violation to the same fault."""
 
-from __future__ import annotations
-
 from harness.checkers.linearizability.checker import check
 from harness.checkers.verdict import Verdict
 from harness.history import NEMESIS, History, Op

@@ -1,7 +1,5 @@
 """Drawings show the commands and replies of a run, with short names for keys and clients."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

@@ -1,7 +1,5 @@
 """The step-by-step view of counterexamples and linearization orders, in a browser."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """A report shows the details of a violation as phrases and tables, never as JSON."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """The diagram of a violation shows only the faults that explain its last operation."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from harness.history import NEMESIS, History, Op

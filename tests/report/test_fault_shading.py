@@ -1,7 +1,5 @@
 """Every drawing shades a fault for as long as it lasted."""
 
-from __future__ import annotations
-
 import random
 import re
 from xml.etree import ElementTree

@@ -1,7 +1,5 @@
 """The table of checked history files, in a browser: sorting, searching and filtering."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from selenium.webdriver import Chrome, Keys

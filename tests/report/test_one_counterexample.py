@@ -1,7 +1,5 @@
 """A counterexample's pictures, caption and steps agree with each other and with the terminal."""
 
-from __future__ import annotations
-
 import html
 import json
 import re

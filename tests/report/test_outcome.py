@@ -1,7 +1,5 @@
 """Pages and tables lead with what set the exit code, and say each thing once."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """A report's diagrams of operations and of dependency cycles."""
 
-from __future__ import annotations
-
 import json
 import re
 from pathlib import Path

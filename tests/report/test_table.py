@@ -1,7 +1,5 @@
 """The report's table of operations: its columns, filters, search and keyboard use."""
 
-from __future__ import annotations
-
 import base64
 import json
 import zlib

@@ -1,7 +1,5 @@
 """The summary timeline at the top of a report."""
 
-from __future__ import annotations
-
 import pytest
 
 from harness.history import NEMESIS, History, Op

@@ -1,7 +1,5 @@
 """A report's time axis: its rows (lanes), zooming, and the events it sends to other views."""
 
-from __future__ import annotations
-
 import random
 import re
 from itertools import pairwise

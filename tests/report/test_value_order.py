@@ -1,7 +1,5 @@
 """A report's data does not depend on the order in which Python iterates over a set."""
 
-from __future__ import annotations
-
 from string import digits
 
 from harness.history.operations import Op, Pair

@@ -1,7 +1,5 @@
 """The conclusion under a configuration's table follows from its rows."""
 
-from __future__ import annotations
-
 import pytest
 
 from harness.history.schema.config_findings import ConfigFinding, Effect, Kind

@@ -1,7 +1,5 @@
 """A configuration's output begins with a grid, which says "kept" only with evidence."""
 
-from __future__ import annotations
-
 import re
 
 import pytest

@@ -1,7 +1,5 @@
 """A comparison of binaries is headed by their versions, and keeps its stored labels."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """The JavaScript files of the report viewer, which share one global scope."""
 
-from __future__ import annotations
-
 import re
 from collections import Counter
 

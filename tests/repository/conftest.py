@@ -1,7 +1,5 @@
 """Fixtures that build the sdist and the wheel, and install them, once per test session."""
 
-from __future__ import annotations
-
 import os
 import shlex
 import subprocess

@@ -37,8 +37,6 @@ Commands that are not run, and `harness` commands in inline code, are parsed and
 `test_docs.py` executes the Python blocks that no shell block uses as a file.
 """
 
-from __future__ import annotations
-
 import re
 import shlex
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """The wheel works in any folder, because local files never shadow the modules of the harness."""
 
-from __future__ import annotations
-
 import os
 import re
 import subprocess

@@ -1,7 +1,5 @@
 """Runs a shortened version of each benchmark that benchmarks/README.md lists."""
 
-from __future__ import annotations
-
 import importlib.util
 import re
 import shutil

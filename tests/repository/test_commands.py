@@ -5,8 +5,6 @@ Documented addresses are replaced by free local ports and by servers that the te
 `pages.py` describes the HTML comments by which a page excludes a block or states a result.
 """
 
-from __future__ import annotations
-
 import contextlib
 import importlib.util
 import json

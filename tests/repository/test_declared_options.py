@@ -1,7 +1,5 @@
 """Only `harness/environments` may refer to the options specific to an environment."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

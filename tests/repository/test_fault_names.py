@@ -1,7 +1,5 @@
 """Checks query a fault's facts, and never its name, so that they read every fault correctly."""
 
-from __future__ import annotations
-
 import ast
 from collections import Counter
 from collections.abc import Iterator

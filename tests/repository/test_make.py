@@ -1,7 +1,5 @@
 """The error messages of `make` when a prerequisite is missing."""
 
-from __future__ import annotations
-
 import shutil
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """The sdist and the wheel contain exactly their files, and work outside of the repository."""
 
-from __future__ import annotations
-
 import os
 import re
 import subprocess

@@ -1,7 +1,5 @@
 """SECURITY.md lists every environment, secret variable and fault on external servers."""
 
-from __future__ import annotations
-
 import re
 
 from harness.registry import names

@@ -1,7 +1,5 @@
 """The commands, options, routes, JSON fields and Python names that the manual shows exist."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.support import surface

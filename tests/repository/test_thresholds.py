@@ -1,7 +1,5 @@
 """A number that selects another code path in the reference is a threshold, not a constant."""
 
-from __future__ import annotations
-
 import ast
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Only `create_client_context` creates a TLS client context, directly or through a library."""
 
-from __future__ import annotations
-
 import re
 
 import pytest

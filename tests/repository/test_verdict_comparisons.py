@@ -1,7 +1,5 @@
 """A verdict is compared explicitly, because "unknown" and invalid are both false in Python."""
 
-from __future__ import annotations
-
 import ast
 import re
 from collections.abc import Iterator

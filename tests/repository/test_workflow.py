@@ -3,8 +3,6 @@
 CI runs their steps on this machine, and `make nightly` also on a fresh Debian without a compiler.
 """
 
-from __future__ import annotations
-
 import os
 import platform
 import re

@@ -1,7 +1,5 @@
 """The copies of damaged files that a failing run keeps."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

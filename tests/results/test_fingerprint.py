@@ -1,7 +1,5 @@
 """`harness report` reuses stored results only while everything that they depend on is unchanged."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """The summary line of each run in the list of runs."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

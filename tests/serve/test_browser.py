@@ -1,7 +1,5 @@
 """`harness serve` used with a browser: search, filter, a run in progress, a comparison."""
 
-from __future__ import annotations
-
 import re
 import subprocess
 import sys

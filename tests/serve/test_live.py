@@ -1,7 +1,5 @@
 """The pages of runs that are in progress, were killed, or were reported by another release."""
 
-from __future__ import annotations
-
 import re
 import subprocess
 import sys

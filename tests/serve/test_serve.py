@@ -1,7 +1,5 @@
 """The pages of `harness serve`."""
 
-from __future__ import annotations
-
 import html
 import io
 import json

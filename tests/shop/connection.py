@@ -1,7 +1,5 @@
 """Creates the shop's Redis client from environment variables."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Mapping
 

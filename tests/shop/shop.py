@@ -1,7 +1,5 @@
 """The example shop's data: orders, stock, a queue of orders to pack, and customer sessions."""
 
-from __future__ import annotations
-
 import secrets
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Customers log in and place orders, and every confirmed order must still exist at the end."""
 
-from __future__ import annotations
-
 import os
 import time
 from collections import defaultdict

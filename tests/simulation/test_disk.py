@@ -1,7 +1,5 @@
 """Power cuts: synced data survives, and every permitted outcome of unsynced data occurs."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import random

@@ -1,7 +1,5 @@
 """The record of what a power cut did to each file of a simulated disk."""
 
-from __future__ import annotations
-
 import contextlib
 import random
 from collections.abc import Coroutine

@@ -3,8 +3,6 @@
 Each test is the main function of a server, run as a simulated process and on this machine.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import errno

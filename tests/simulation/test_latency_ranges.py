@@ -1,7 +1,5 @@
 """A range of latencies gives each directed link a constant latency of its own."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

@@ -1,7 +1,5 @@
 """The simulator's event loop: virtual time, scheduling order, deadlock and livelock."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import random

@@ -1,7 +1,5 @@
 """Simulated TCP: ordering, partitions, resets, timeouts and traffic shaping."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import random

@@ -1,7 +1,5 @@
 """A machine without power sends nothing, whatever its kernel had yet to send."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 

@@ -1,7 +1,5 @@
 """Simulated processes: start, exit, pause, power loss, clocks and command service time."""
 
-from __future__ import annotations
-
 import asyncio
 import gc
 

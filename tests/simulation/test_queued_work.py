@@ -1,7 +1,5 @@
 """Tests pauses that begin when a simulated process has work queued."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 from typing import Any

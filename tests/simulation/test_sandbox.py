@@ -1,7 +1,5 @@
 """Clocks, entropy and system calls, used by code that is unaware of the simulation."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import random

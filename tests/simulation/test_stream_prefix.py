@@ -1,7 +1,5 @@
 """Each end of a simulated connection receives a prefix of what its peer wrote."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """Helpers that build small simulations, with echo servers and clients, for tests."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Coroutine
 from typing import Any

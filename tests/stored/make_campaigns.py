@@ -6,8 +6,6 @@ The archive contains a hunt of Redis in the simulator, a matrix whose only run e
 (`failed.json`), and the journal of a selftest.
 """
 
-from __future__ import annotations
-
 import sys
 import tempfile
 from pathlib import Path

@@ -5,8 +5,6 @@
 The archive contains the matrix's folder, and the file `matrix.toml` that describes the matrix.
 """
 
-from __future__ import annotations
-
 import json
 import sys
 import tempfile

@@ -5,8 +5,6 @@
 Each sample is a folder with a run, and with the run's exit code in the file `exit-code`.
 """
 
-from __future__ import annotations
-
 import json
 import shlex
 import sys

@@ -7,8 +7,6 @@ hunt. Only the files that the harness reads again are stored. The runs of other 
 the archive unchanged.
 """
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

@@ -9,8 +9,6 @@ format 3). To create an archive, pass a Python in which that release is installe
     python -m tests.stored.reference_data .../bin/python tests/stored/reference-RELEASE.tar.xz
 """
 
-from __future__ import annotations
-
 import hashlib
 import json
 import os

@@ -4,8 +4,6 @@ The release f63831ef recorded the samples on Redis 7.0. Each folder is named aft
 cache, counters in scripts, or a queue) and the fault: a failover, or a restart without persistence.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

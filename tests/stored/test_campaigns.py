@@ -1,7 +1,5 @@
 """The campaigns that a release stored (see `make_campaigns.py`) can be read and resumed."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

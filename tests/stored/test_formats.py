@@ -1,7 +1,5 @@
 """Tests that files with a newer format version are rejected with a one-line error."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

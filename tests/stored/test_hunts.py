@@ -1,7 +1,5 @@
 """A hunt stored by a release (see `make_runs.py`) can be resumed and reproduced."""
 
-from __future__ import annotations
-
 import json
 import shlex
 import subprocess

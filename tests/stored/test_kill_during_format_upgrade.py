@@ -4,8 +4,6 @@ A client writes throughout. Both the original keys and the acknowledged writes m
 round has five such kills. `test_reference.py` has the simulated counterparts.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import random

@@ -1,7 +1,5 @@
 """A matrix stored by a release (see `make_matrix.py`) can be resumed and compared."""
 
-from __future__ import annotations
-
 import itertools
 import re
 import shutil

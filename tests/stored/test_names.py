@@ -1,7 +1,5 @@
 """Tests that the names of built-in classes in stored data still load."""
 
-from __future__ import annotations
-
 import pytest
 
 from harness.errors import UsageError

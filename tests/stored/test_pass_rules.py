@@ -1,7 +1,5 @@
 """Stored runs with thresholds, baselines and similar options pass or fail as they did."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Tests that removing long values from a history does not change the verdict of a recheck."""
 
-from __future__ import annotations
-
 import shlex
 import sys
 from pathlib import Path

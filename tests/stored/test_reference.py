@@ -1,7 +1,5 @@
 """Tests that data written by earlier releases loads completely, even after a crash."""
 
-from __future__ import annotations
-
 import asyncio
 import hashlib
 import itertools

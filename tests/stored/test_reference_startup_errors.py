@@ -1,7 +1,5 @@
 """Tests that servers exit with a one-line error if their data is too new or damaged."""
 
-from __future__ import annotations
-
 import shutil
 import sys
 import time

@@ -4,8 +4,6 @@ The samples are in `runs.tar.xz`, which `make_runs.py` creates. Larger samples m
 that HARNESS_STORED_SAMPLES names.
 """
 
-from __future__ import annotations
-
 import json
 import random
 import re

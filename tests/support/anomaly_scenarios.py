@@ -4,8 +4,6 @@ The scenarios are deterministic, because they hold back bytes in the network ins
 timing.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from typing import Any

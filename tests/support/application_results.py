@@ -1,7 +1,5 @@
 """Builds the results of runs with an application, without running one."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from harness.history import History

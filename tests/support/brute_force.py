@@ -1,7 +1,5 @@
 """A brute-force linearizability checker, used as a test oracle, and random histories for it."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable
 from typing import Any

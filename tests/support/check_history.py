@@ -1,7 +1,5 @@
 """Checks a history that a test has built, as if a run of its workload had recorded it."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from harness.history.record import RunRecord

@@ -3,8 +3,6 @@
 It needs root and mmdebstrap.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 import subprocess

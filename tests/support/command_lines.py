@@ -1,7 +1,5 @@
 """Resolves a command line into the runs that it would start, without starting them."""
 
-from __future__ import annotations
-
 import contextlib
 import importlib
 import io

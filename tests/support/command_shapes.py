@@ -1,7 +1,5 @@
 """Generates random, mostly valid commands from argument templates of Redis commands."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable
 

@@ -1,7 +1,5 @@
 """Helpers for tests in real time: polling for a condition, and reserving a closed port."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 import socket

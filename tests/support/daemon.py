@@ -6,8 +6,6 @@ an explanation. Every fixture therefore starts its servers here and waits with `
 fails as soon as the process exits and shows the last lines of its output.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import shutil

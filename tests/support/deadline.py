@@ -8,8 +8,6 @@ failed. The Makefile forbids xdist to start a replacement worker, which would re
 pytest's own `faulthandler_exit_on_timeout` has one limit for all tests and ignores timeout marks.
 """
 
-from __future__ import annotations
-
 import faulthandler
 import os
 from collections.abc import Iterator

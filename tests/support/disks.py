@@ -1,7 +1,5 @@
 """Small disks for tests of full and read-only file systems."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import subprocess

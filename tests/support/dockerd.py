@@ -6,8 +6,6 @@ interrupted session leaves in pytest's temporary directory fails every later ses
 delete that directory. It needs root, iproute2, and Debian's docker.io or another dockerd.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import shutil

@@ -1,7 +1,5 @@
 """Executes Redis commands one by one in the Python engine, on data that tests can inspect."""
 
-from __future__ import annotations
-
 import random
 
 from harness.redis.resp import Command, Error

@@ -1,7 +1,5 @@
 """Starts Redis deployments that the harness does not manage: a Sentinel setup and a cluster."""
 
-from __future__ import annotations
-
 import contextlib
 import shutil
 import subprocess

@@ -1,7 +1,5 @@
 """Builds histories with faults at known times."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Any, NamedTuple
 

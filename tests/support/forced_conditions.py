@@ -5,8 +5,6 @@ tests once, and records which tests each mutant would affect. It then switches t
 at a time, and runs only those tests. No mutant needs a process, an import or a collection.
 """
 
-from __future__ import annotations
-
 import ast
 import contextlib
 import json

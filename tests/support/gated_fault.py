@@ -1,7 +1,5 @@
 """A --fault-command fault whose `begin` stays in flight until the test lets it finish."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import shlex

@@ -4,8 +4,6 @@ The replies come from a real server or from the Python command engine in this pr
 compared with the checker's model of Redis.
 """
 
-from __future__ import annotations
-
 import asyncio
 import random
 from collections.abc import Callable, Sequence

@@ -3,8 +3,6 @@
 A `Rule` decides the duration and the outcome of each operation.
 """
 
-from __future__ import annotations
-
 import heapq
 from collections.abc import Callable
 

@@ -1,7 +1,5 @@
 """Checks that the one-line summary of a run is a short, complete sentence."""
 
-from __future__ import annotations
-
 import re
 
 from harness.judging.headline import MAX_HEADLINE_CHARS

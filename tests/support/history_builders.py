@@ -1,7 +1,5 @@
 """Builds histories for the tests of checkers."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from typing import Any, NamedTuple
 

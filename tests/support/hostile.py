@@ -1,7 +1,5 @@
 """Injection strings that reports must escape, and run files that contain them."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Callable

@@ -9,8 +9,6 @@ affect the bridge. They share this machine's files, except for /var/tmp. The mod
 iproute2 and openssh-server.
 """
 
-from __future__ import annotations
-
 import contextlib
 import glob
 import os

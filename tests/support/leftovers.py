@@ -1,7 +1,5 @@
 """Detects resources that a run leaks: processes, namespaces, devices, rules, containers, files."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import re

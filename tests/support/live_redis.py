@@ -1,7 +1,5 @@
 """Starts a real Redis server (7.0 by default), and connects to it with a raw RESP client."""
 
-from __future__ import annotations
-
 import socket
 from collections.abc import Iterator
 from contextlib import contextmanager

@@ -1,7 +1,5 @@
 """Extracts the examples that tests execute from the manual."""
 
-from __future__ import annotations
-
 import re
 import shlex
 from pathlib import Path

@@ -4,8 +4,6 @@ A generator takes a random source and the operation's index, and returns (f, val
 function takes f, the value, and the model's state before and after the operation.
 """
 
-from __future__ import annotations
-
 import random
 from typing import Any
 

@@ -6,8 +6,6 @@ delete a statement, or swap `and` and `or`. The text is replaced in place, so al
 unchanged.
 """
 
-from __future__ import annotations
-
 import ast
 from collections.abc import Iterator
 from dataclasses import dataclass

@@ -4,8 +4,6 @@ It appends each test's outcome and duration, as one line of JSON, to the file th
 `HARNESS_OUTCOMES` names. It also sets the coverage.py context to the ID of the running test.
 """
 
-from __future__ import annotations
-
 import json
 import os
 from collections.abc import Iterator

@@ -4,8 +4,6 @@ Run it with the servers' addresses. When its input is closed, it prints a JSON o
 number of writes that each server acknowledged, and the number that the first server lacks.
 """
 
-from __future__ import annotations
-
 import json
 import select
 import sys

@@ -1,7 +1,5 @@
 """A proxy that makes a Redis server look like a server with fewer commands."""
 
-from __future__ import annotations
-
 import contextlib
 import socket
 import socketserver

@@ -1,7 +1,5 @@
 """Private CAs as users create them, without the extensions that VERIFY_X509_STRICT requires."""
 
-from __future__ import annotations
-
 import datetime
 from ipaddress import ip_address
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Simulated runs whose faults and operations are scripted, so that no seed has to produce them."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from pathlib import Path
 from typing import Any

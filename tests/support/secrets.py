@@ -1,7 +1,5 @@
 """Runs the harness with secrets, and searches its files and output for them."""
 
-from __future__ import annotations
-
 import os
 import string
 import sys

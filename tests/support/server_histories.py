@@ -3,8 +3,6 @@
 The server can lose acknowledged writes or reply incorrectly.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field

@@ -7,8 +7,6 @@ order, which would hide a dependence on that order. The script therefore first a
 random amount of memory.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

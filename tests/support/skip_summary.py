@@ -4,8 +4,6 @@ Each skip reason names the missing tool and the remedy, for example "no redis-7.
 wheel: apt install …". CI accepts no expected failure, because it verifies no feature either.
 """
 
-from __future__ import annotations
-
 import os
 from collections import Counter
 

@@ -1,7 +1,5 @@
 """Workloads for tests that need only a few members."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from harness.workloads.base import Workload

@@ -1,7 +1,5 @@
 """Tests that `Daemon` reports servers that exit or hang during startup."""
 
-from __future__ import annotations
-
 import sys
 import time
 from pathlib import Path

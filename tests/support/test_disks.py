@@ -1,7 +1,5 @@
 """A test's disk is unmounted however the test ends."""
 
-from __future__ import annotations
-
 import contextlib
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Tests for the generator of source mutants."""
 
-from __future__ import annotations
-
 import ast
 
 import pytest

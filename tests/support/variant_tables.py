@@ -1,7 +1,5 @@
 """Builds the rows and the stored runs of a table of variants."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 from types import SimpleNamespace

@@ -1,7 +1,5 @@
 """Identifies why a check failed or is unknown, without relying on its wording."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from harness.checkers.witness import witnesses

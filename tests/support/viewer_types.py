@@ -3,8 +3,6 @@
 python -m tests.support.viewer_types
 """
 
-from __future__ import annotations
-
 import inspect
 from pathlib import Path
 

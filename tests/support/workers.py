@@ -1,7 +1,5 @@
 """Builds the harness's Redis client for tests that choose an operation's commands."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from typing import Any
 

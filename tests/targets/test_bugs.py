@@ -3,8 +3,6 @@
 Also tests the count of how often a bug's faulty code takes effect ("hits").
 """
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Tests that errors of the harness's admin connections explain why a node is not ready."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from typing import Any

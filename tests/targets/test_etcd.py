@@ -1,7 +1,5 @@
 """The target `etcd`, against the etcd on PATH."""
 
-from __future__ import annotations
-
 import ast
 import asyncio
 import contextlib

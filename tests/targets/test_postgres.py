@@ -1,7 +1,5 @@
 """Tests the target `postgres` and its client against a real PostgreSQL."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import json

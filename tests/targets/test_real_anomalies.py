@@ -4,8 +4,6 @@ The anomalies must occur on real servers and on the Python model of Redis, but n
 MemoryDB.
 """
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 

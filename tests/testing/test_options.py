@@ -1,7 +1,5 @@
 """Building a `Spec` from keyword arguments that are named like the command-line options."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The table of violation types, and the server options that a report's advice suggests."""
 
-from __future__ import annotations
-
 import re
 import tomllib
 from pathlib import Path

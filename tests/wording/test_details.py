@@ -1,7 +1,5 @@
 """Tests the formatting of event details."""
 
-from __future__ import annotations
-
 import pytest
 
 from harness.wording.details import format_details

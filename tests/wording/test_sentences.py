@@ -1,7 +1,5 @@
 """Tests the descriptions of faults and run events."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests that workloads check exactly the claimed model, on a store with known isolation levels."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

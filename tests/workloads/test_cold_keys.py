@@ -1,7 +1,5 @@
 """Tests cold keys, which a run writes once and then reads until its end."""
 
-from __future__ import annotations
-
 import random
 
 from harness.generators import Context, Generator, Nothing

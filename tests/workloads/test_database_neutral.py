@@ -3,8 +3,6 @@
 They need no code that translates their operations to commands.
 """
 
-from __future__ import annotations
-
 import random
 from collections import defaultdict
 from typing import Any

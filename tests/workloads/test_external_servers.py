@@ -4,8 +4,6 @@ A run must leave no keys behind, and commands that the server's ACL denies must 
 violations.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Tests the `keyspace` workload, whose reads cover all keys of a node."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests the pub/sub workload `messages`: the reference MemoryDB passes, and bugs are found."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """Tests that every run uses all variants of a workload's operations, such as KEYS and SCAN."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Workloads send plain reads, so they detect defects that spare the commands in MULTI."""
 
-from __future__ import annotations
-
 from collections import Counter
 
 import pytest

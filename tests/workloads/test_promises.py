@@ -1,7 +1,5 @@
 """Declared promises select weaker checks, which still find data loss."""
 
-from __future__ import annotations
-
 import random
 from pathlib import Path
 

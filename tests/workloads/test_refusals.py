@@ -1,7 +1,5 @@
 """Tests multi-command operations in which a correct server refuses some of the commands."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Sequence
 from typing import Any

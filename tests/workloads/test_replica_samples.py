@@ -1,7 +1,5 @@
 """The workload `register` samples replicas: broken replicas fail a run, and lag does not."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """A user whose ACL permits only some keys, channels and commands can test a running server."""
 
-from __future__ import annotations
-
 import contextlib
 import shlex
 import sys

@@ -1,7 +1,5 @@
 """Tests that the reference MemoryDB runs the workloads' Lua scripts under its normal lease."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Simulated runs of a store whose reads lag, or which stops accepting writes."""
 
-from __future__ import annotations
-
 import asyncio
 import math
 

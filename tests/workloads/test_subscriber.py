@@ -1,7 +1,5 @@
 """Tests that a subscriber's record causes no false positive when its node replies unusually."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Sequence
 from typing import Any

@@ -1,7 +1,5 @@
 """Tests that workloads read the keys on which a short-lived anomaly is most likely to show."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

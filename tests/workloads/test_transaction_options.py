@@ -1,7 +1,5 @@
 """Tests that --workload-option shapes the generated transactions."""
 
-from __future__ import annotations
-
 import random
 from collections import Counter, defaultdict
 from pathlib import Path

@@ -3,8 +3,6 @@
 The workloads are `rw-register` and `list-append`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import random
 from collections.abc import Callable, Sequence

@@ -3,8 +3,6 @@
 Each value must decode to its number, and a damaged value must not.
 """
 
-from __future__ import annotations
-
 import contextlib
 
 import pytest

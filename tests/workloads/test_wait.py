@@ -1,7 +1,5 @@
 """Tests the checks of WAIT, which counts the replicas of a key's shard that have a write."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """In every workload, a write concern only weakens the checks, but protects confirmed writes."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

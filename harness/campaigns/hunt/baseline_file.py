@@ -1,7 +1,5 @@
 """Writes the baseline that would accept a hunt's groups, and explains unused entries."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Sequence
 from pathlib import Path
 from typing import Final

@@ -5,8 +5,6 @@ group has a folder (see `groups`). A run's files are stored before its line is a
 totals are recomputed from the lines, so a hunt can be resumed after a kill at any moment.
 """
 
-from __future__ import annotations
-
 import contextlib
 import math
 import tempfile

@@ -6,8 +6,6 @@ remains is decisive, because the repeat is an ordinary run that is judged by its
 The experiments belong to the job of their run, so `runs.jsonl` has their results.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 from collections.abc import Collection, Iterable, Iterator, Sequence

@@ -1,7 +1,5 @@
 """Summarizes the gaps of a hunt: what it never exercised, and why runs were inconclusive."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection, Iterable
 

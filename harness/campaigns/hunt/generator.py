@@ -17,8 +17,6 @@ takes them at the rarest marks of that run (`buggify`); some other runs take the
 Python models have marks, so the runs of real servers depend only on the seed.
 """
 
-from __future__ import annotations
-
 import json
 from collections import Counter
 from collections.abc import Collection, Mapping, Sequence

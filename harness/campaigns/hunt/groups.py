@@ -6,8 +6,6 @@ both, and `again.txt` has the command of every run in the group. Real runs do no
 `found-2` to `found-10` hold further runs.
 """
 
-from __future__ import annotations
-
 import shutil
 from collections.abc import Iterator, Sequence
 from pathlib import Path

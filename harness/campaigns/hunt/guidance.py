@@ -18,8 +18,6 @@ Guidance was measured on the 15 deliberate bugs that took longest to find, with 
 unguided hunts in 36.
 """
 
-from __future__ import annotations
-
 import random
 from collections import Counter
 from collections.abc import Sequence

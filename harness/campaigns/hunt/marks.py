@@ -1,7 +1,5 @@
 """Lists the coverage marks in a target's source code, including those that no run reaches."""
 
-from __future__ import annotations
-
 import ast
 import functools
 import importlib

@@ -1,7 +1,5 @@
 """Suggests the next step after a hunt."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from harness.campaigns.hunt.baseline_file import BASELINE

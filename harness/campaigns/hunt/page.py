@@ -1,7 +1,5 @@
 """Writes a hunt's `index.html`, which lists its runs and its groups of failures."""
 
-from __future__ import annotations
-
 import shlex
 from collections import Counter
 from collections.abc import Iterable

@@ -1,7 +1,5 @@
 """Varies workload options, disk faults and the simulated network in hunts of real servers."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Mapping, Sequence
 

@@ -4,8 +4,6 @@ The candidates are all workloads that the target supports, all registered faults
 that the target declares (`Hunting`), except for the fields that the user fixed.
 """
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from pathlib import Path

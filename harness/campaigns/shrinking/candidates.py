@@ -1,7 +1,5 @@
 """Runs reduced versions (candidates) of a failing run, to see whether they still fail."""
 
-from __future__ import annotations
-
 import errno
 import shutil
 import tempfile

@@ -5,8 +5,6 @@ workload provokes the same violation again. A trial also takes as long as its ru
 every later trial cheaper. These functions only propose candidates; `steps.minimize_real` runs them.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterator, Sequence
 from typing import Final

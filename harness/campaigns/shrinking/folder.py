@@ -1,7 +1,5 @@
 """Completes the folder of a minimized run, so that it can be sent to someone else."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from pathlib import Path
 

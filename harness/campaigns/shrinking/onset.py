@@ -3,8 +3,6 @@
 The estimate only chooses which shorter run is tried first, and is never reported.
 """
 
-from __future__ import annotations
-
 from harness.account.service_end import faults_that_ended_service, node_ends
 from harness.campaigns.outcome import Signature
 from harness.campaigns.unexpected import design_of

@@ -1,7 +1,5 @@
 """Tests the candidates of a run on real servers, where the same plan may fail or pass."""
 
-from __future__ import annotations
-
 import shutil
 import time
 from pathlib import Path

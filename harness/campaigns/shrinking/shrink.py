@@ -16,8 +16,6 @@ A run on real servers needs several trials per candidate; see `real_trials`. It 
 with its generated workload; see `cuts`.
 """
 
-from __future__ import annotations
-
 import contextlib
 import shutil
 from typing import Any

@@ -16,8 +16,6 @@ To add a step, write a function `(trials, candidate) -> Candidate` and call it f
 - If the step also suits `_minimize_generated`, handle `candidate.operations` being None.
 """
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 import json

@@ -14,8 +14,6 @@ Vector clocks (Fidge 1988; Mattern 1989) represent the past of each operation, s
 time proportional to operations times processes.
 """
 
-from __future__ import annotations
-
 import heapq
 from bisect import bisect_right
 from collections.abc import Hashable, Iterable, Iterator, Mapping, Sequence

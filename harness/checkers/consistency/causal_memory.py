@@ -19,8 +19,6 @@ Causal memory and causal convergence do not imply each other:
   therefore precedes x = 2.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections import defaultdict
 from collections.abc import Hashable, Mapping, Sequence

@@ -1,7 +1,5 @@
 """Checks a history against the consistency models that are weaker than linearizability."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from functools import cached_property
 from typing import Any, Final, NamedTuple

@@ -4,8 +4,6 @@ Each operation becomes a transaction with one micro-operation. A successful comp
 a read and a write.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable, Sequence
 from dataclasses import replace

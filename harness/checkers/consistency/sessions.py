@@ -24,8 +24,6 @@ be smaller, but seeing one write of a process implies seeing its earlier writes 
 guarantees hold too. So `writes-follow-reads` on lists is undecided beyond `MAX_WRITES` writes.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Callable, Hashable, Iterable, Iterator, Mapping, Sequence
 from copy import copy

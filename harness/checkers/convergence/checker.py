@@ -1,7 +1,5 @@
 """Verdicts and counterexamples for eventually consistent sets, counters and queues."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Collection, Hashable, Iterable, Mapping, Sequence
 from math import inf

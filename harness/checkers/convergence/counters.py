@@ -5,8 +5,6 @@ with unknown outcome. For example, if +5 was acknowledged, and +2 and -1 timed o
 return 4, 5, 6 or 7. This is a subset-sum problem, which is solved with a bounded amount of work.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
 from functools import cached_property

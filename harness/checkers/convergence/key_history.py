@@ -1,7 +1,5 @@
 """The operations of one set, counter or queue, and the result of checking them."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Hashable, Mapping, Sequence
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """Checks an at-least-once queue, which may reorder, repeat and delay its deliveries."""
 
-from __future__ import annotations
-
 from collections.abc import Hashable
 from operator import attrgetter
 

@@ -1,7 +1,5 @@
 """Applies the convergent models to a run, whose final reads may be stale until a deadline."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Sequence
 from typing import Final
 

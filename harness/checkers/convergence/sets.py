@@ -1,7 +1,5 @@
 """Checks an eventually consistent grow-only set, in time linear in the size of its reads."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Hashable, Iterator
 from itertools import pairwise

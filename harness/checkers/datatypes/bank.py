@@ -1,7 +1,5 @@
 """Checkers for the bank workload: transfers between accounts, and each bank's list of transfers."""
 
-from __future__ import annotations
-
 from collections.abc import Hashable, Iterator, Mapping, Sequence
 from typing import Any, Final
 

@@ -1,7 +1,5 @@
 """Checks the values of counters against bounds derived from their increments."""
 
-from __future__ import annotations
-
 from collections.abc import Hashable, Mapping
 from dataclasses import dataclass
 from typing import Any, NamedTuple

@@ -5,8 +5,6 @@ clocks allow. Adding one `expire` operation per TTL, spanning that interval, let
 linearizability checker handle locks and keys with a TTL.
 """
 
-from __future__ import annotations
-
 import math
 from bisect import bisect_left, bisect_right
 from collections.abc import Callable, Container, Hashable, Iterable, Sequence

@@ -1,7 +1,5 @@
 """Checkers for locks with leases: fencing tokens, mutual exclusion and linearizability."""
 
-from __future__ import annotations
-
 from collections.abc import Hashable, Iterator
 from itertools import pairwise
 from typing import Any, Final, NamedTuple

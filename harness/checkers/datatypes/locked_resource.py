@@ -5,8 +5,6 @@ arrives, and writes it back with one update when it invokes its release. The his
 instants, so the checker replays the resource, and clients need no operations for it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Hashable, Iterator, Mapping, Sequence
 from typing import NamedTuple
 

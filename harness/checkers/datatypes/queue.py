@@ -11,8 +11,6 @@ search would stop at the first. Missing elements are not matched to indeterminat
 numbers are compared.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections import Counter
 from collections.abc import Hashable

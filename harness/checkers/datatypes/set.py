@@ -1,7 +1,5 @@
 """Checks grow-only sets for lost, stale, duplicated and unexpected elements."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Collection, Hashable, Iterator
 from typing import Any

@@ -1,7 +1,5 @@
 """Checks and measures the isolation level of a run's transactions."""
 
-from __future__ import annotations
-
 from collections.abc import Hashable
 from typing import Any
 

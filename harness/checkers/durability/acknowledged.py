@@ -9,8 +9,6 @@ is removed from the history before the checker runs. A reply is either ignored o
 server sent it, so a write concern cannot introduce a violation.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence

@@ -5,8 +5,6 @@ can satisfy them. This check closes that gap by requiring the final reads to bec
 within a convergence time, during which the run repeats the stale reads.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Hashable, Iterable, Iterator
 from typing import Any
 

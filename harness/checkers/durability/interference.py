@@ -9,8 +9,6 @@ The totals are read at the end of a run, and a restart resets them. They therefo
 keys were evicted, nor that the other nodes evicted none.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping
 
 from msgspec import structs, to_builtins

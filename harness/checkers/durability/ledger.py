@@ -5,8 +5,6 @@ the kinds of operation. Checks that follow individual writes build it from their
 (action, key, value) changes that each write makes.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections.abc import Callable, Container, Iterable, Iterator, Sequence
 from functools import cached_property

@@ -1,7 +1,5 @@
 """Measures data loss: the acknowledged writes that the final reads lack, and their time span."""
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections.abc import Iterator, Sequence
 from typing import Final

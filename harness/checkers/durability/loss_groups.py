@@ -3,8 +3,6 @@
 A check stores these records in its evidence, under `terms`. The report and the terminal print them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final, Literal, NamedTuple
 

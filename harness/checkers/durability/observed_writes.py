@@ -1,7 +1,5 @@
 """Finds the unacknowledged insertions that a read returned, and that were then lost."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from msgspec.structs import replace

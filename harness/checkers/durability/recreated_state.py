@@ -1,7 +1,5 @@
 """Detects the loss of state that clients create on demand, such as a function library."""
 
-from __future__ import annotations
-
 from harness.account.primaries import Primaries
 from harness.account.service import MAX_POLL_DELAY_NS
 from harness.checkers.findings import Findings

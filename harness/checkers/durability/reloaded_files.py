@@ -1,7 +1,5 @@
 """Checks that the append-only file of each simulated real server loads to the node's data."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Mapping, Sequence
 from typing import Any, Final

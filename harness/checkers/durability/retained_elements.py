@@ -5,8 +5,6 @@ about the other elements must still be linearizable. For example, a failover los
 an earlier read had returned. The add of 7 is removed from the history, and so is 7 from that read.
 """
 
-from __future__ import annotations
-
 from collections.abc import Hashable
 
 from msgspec.structs import replace

@@ -1,7 +1,5 @@
 """Checks that writes which every replica has confirmed are never lost."""
 
-from __future__ import annotations
-
 from bisect import bisect, bisect_left
 from collections import Counter
 from collections.abc import Callable, Container, Hashable, Iterable, Iterator, Mapping, Sequence

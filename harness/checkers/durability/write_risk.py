@@ -1,7 +1,5 @@
 """Determines from a history which acknowledged writes a fault could have lost."""
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections.abc import Container, Iterator
 from typing import Any, Final, NamedTuple

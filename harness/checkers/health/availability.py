@@ -1,7 +1,5 @@
 """The check `availability`, which measures outages and applies --max-unavailable."""
 
-from __future__ import annotations
-
 import math
 from bisect import bisect_right
 from collections.abc import Callable, Sequence

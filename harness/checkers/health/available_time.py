@@ -1,7 +1,5 @@
 """Measures the share of the planned duration in which reads and writes succeeded."""
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Any, Final

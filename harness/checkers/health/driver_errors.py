@@ -1,7 +1,5 @@
 """Counts the errors of a --driver program, so that they are not attributed to the database."""
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from harness.account.faults import Faults

@@ -1,7 +1,5 @@
 """Checks that a database with automatic failover replaces a primary that is down."""
 
-from __future__ import annotations
-
 import math
 from collections import Counter
 from collections.abc import Iterator, Sequence

@@ -1,7 +1,5 @@
 """Checks the global invariants that a simulated target observed from outside its processes."""
 
-from __future__ import annotations
-
 from collections import Counter
 from typing import Final
 

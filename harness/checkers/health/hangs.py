@@ -1,7 +1,5 @@
 """Checks that no server stops answering while no fault is active."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Sequence
 from typing import Final, NamedTuple

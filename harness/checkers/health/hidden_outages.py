@@ -1,7 +1,5 @@
 """Bounds the outages that may have occurred while the clients' attempts were not observed."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from itertools import pairwise
 

@@ -1,7 +1,5 @@
 """States the longest time without an acknowledged write that was kept."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Mapping
 from typing import Any, Final
 

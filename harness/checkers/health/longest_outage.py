@@ -3,8 +3,6 @@
 A cause that nobody observed is left out, because a plausible default would read as a finding.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Container, Mapping
 from typing import Any, Final

@@ -1,7 +1,5 @@
 """States the bounds of write outages, in the same words and fields for every check."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterable, Sequence
 from typing import Any, Final

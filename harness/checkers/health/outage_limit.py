@@ -1,7 +1,5 @@
 """Decides whether the write outages of a run are within --max-unavailable."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Measures throughput and latency by kind of operation, and enforces `--max-p99`."""
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections import Counter, defaultdict
 from collections.abc import Callable, Iterator, Sequence

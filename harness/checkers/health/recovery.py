@@ -1,7 +1,5 @@
 """Checks that the database serves again after all faults are healed."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable
 from itertools import takewhile

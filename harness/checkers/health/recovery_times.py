@@ -4,8 +4,6 @@ Each counts from when the service or the replica was lost, so neither includes t
 provider took to act on the request.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import NamedTuple
 

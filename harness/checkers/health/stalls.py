@@ -5,8 +5,6 @@ requests nor receives replies, and local servers compete for the same CPUs. A br
 servers, such as a port-forward, likewise excuses the deadlines that were missed meanwhile.
 """
 
-from __future__ import annotations
-
 import math
 from bisect import bisect_left, bisect_right
 from typing import Final

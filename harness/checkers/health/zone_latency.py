@@ -1,7 +1,5 @@
 """Groups operations by the zone of their client, relative to the primary that served them."""
 
-from __future__ import annotations
-
 import math
 from array import array
 from collections.abc import Collection, Iterator

@@ -1,7 +1,5 @@
 """Applies the assumptions that change the values of a history, whichever reader parsed it."""
 
-from __future__ import annotations
-
 import ast
 import re
 import warnings

@@ -1,7 +1,5 @@
 """Checks a history file of single operations against a consistency model or an isolation level."""
 
-from __future__ import annotations
-
 from harness.checkers.consistency import Consistency, operations
 from harness.checkers.consistency.checker import RepeatedValueSessions
 from harness.checkers.history_files.loading import HistoryUnderCheck

@@ -4,8 +4,6 @@ Where few writes agree with a row, each is added to the history in turn. Otherwi
 that could have observed the write become indeterminate, which excuses at least as much.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import cached_property, partial

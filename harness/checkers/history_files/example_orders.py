@@ -4,8 +4,6 @@ The checkers usually decide that an order exists without constructing one. This 
 for histories that are small enough to read. If it gives up, the verdict still stands.
 """
 
-from __future__ import annotations
-
 from collections.abc import Hashable, Sequence
 from itertools import combinations
 from typing import Any, Final, NamedTuple

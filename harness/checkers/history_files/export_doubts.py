@@ -3,8 +3,6 @@
 An export holds one reading. Its marks keep `harness check` from trusting that reading alone.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import NamedTuple
 

@@ -1,7 +1,5 @@
 """Finds the faults of a history file, to choose a counterexample and to explain it."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Sequence
 from typing import Final

@@ -5,8 +5,6 @@ unique, their tools match such a read to the write of 0, if there is one. A hist
 values has no such convention: its flags begin at 0, and return to it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator, Sequence
 from typing import Any, Final
 

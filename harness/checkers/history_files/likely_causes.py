@@ -6,8 +6,6 @@ record them. If one of them removes every violation, the verdict is unknown. Run
 because their keys start empty and their workloads validate the type of every reply.
 """
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Checks the linearizability of a history file against a sequential model."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from msgspec.structs import replace

@@ -1,7 +1,5 @@
 """Checks a history file of ordered logs: `harness check --model log`."""
 
-from __future__ import annotations
-
 from harness.checkers.history_files.loading import HistoryUnderCheck
 from harness.checkers.log.checker import Options, check_logs
 from harness.checkers.verdict import Verdict

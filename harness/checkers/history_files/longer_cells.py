@@ -1,7 +1,5 @@
 """Lists the histories that a file may have been if the last cell of its last row was longer."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from itertools import count, islice
 from typing import Any, Final

@@ -4,8 +4,6 @@ A sequential model applies if it supports the operations. A linearizable history
 weaker models, so those are checked only if no sequential model holds.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Sequence
 from pathlib import Path

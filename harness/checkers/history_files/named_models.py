@@ -3,8 +3,6 @@
 A name is either that of a registered model, or `module:Class` for a model that a user wrote.
 """
 
-from __future__ import annotations
-
 import inspect
 from bisect import insort
 from collections import defaultdict

@@ -4,8 +4,6 @@ A diagnosis needs them to distinguish a read of a failed write from a value that
 A fifth of a compare-and-set history may have failed, so only the value of each is parsed.
 """
 
-from __future__ import annotations
-
 from array import array
 from collections import defaultdict
 from collections.abc import Hashable, Iterator, Mapping, Sequence

@@ -4,8 +4,6 @@ Readers record most of them in the file's `Layout`. The doubts about ties and ab
 are derived here, because they are the same for every reader.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from itertools import combinations
 from typing import Final

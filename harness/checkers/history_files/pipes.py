@@ -1,7 +1,5 @@
 """Copies a pipe to a temporary file, because each reading of a history reads its file again."""
 
-from __future__ import annotations
-
 import os
 import tempfile
 import weakref

@@ -4,8 +4,6 @@ A history without observations satisfies every model. That usually means that th
 field that the reader ignored, so such a history must not be called valid.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from typing import Any
 

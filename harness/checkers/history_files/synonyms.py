@@ -4,8 +4,6 @@ The translation depends on the model, so it cannot happen while a file is parsed
 are also the operations of the hash model, and `put` and `get` are the operations of the text model.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping
 from typing import Any, Final
 

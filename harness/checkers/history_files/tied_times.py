@@ -4,8 +4,6 @@ Operations that share a timestamp are concurrent, because any order could cause 
 If a clock has whole seconds, nearly any history is then valid, and the pass shows little.
 """
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from collections.abc import Hashable, Iterable, Sequence
 from typing import Final, NamedTuple

@@ -5,8 +5,6 @@ agrees with its legible part. A line that may be incomplete is checked as it is,
 must not depend on it.
 """
 
-from __future__ import annotations
-
 import csv
 import dataclasses
 from collections.abc import Callable, Sequence

@@ -5,8 +5,6 @@ elements fits. A violation, however, must remain without the results that were s
 not record which lists were sets, so the file's text is searched for them after a violation.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Collection, Hashable, Iterator, Sequence
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Reads all events of a history file for the library and `harness export`, as `check` does."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

@@ -5,8 +5,6 @@ and an ambiguous read is either omitted or assigned to one of its possible write
 only removes constraints, so a violation without it is a violation whichever write it saw.
 """
 
-from __future__ import annotations
-
 import math
 from bisect import bisect_left
 from collections import Counter

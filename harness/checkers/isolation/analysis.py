@@ -11,8 +11,6 @@ writers whose position is unknown, and `search` tries their orders if a level de
 A history that writes a value twice raises `RepeatedValue`; `ambiguous_reads` makes values unique.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Collection, Hashable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace

@@ -17,8 +17,6 @@ visible, so T1's version of y would have to precede the initial version. That is
 history violates monotonic atomic view.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections.abc import Hashable, Iterator, Sequence
 from graphlib import TopologicalSorter

@@ -1,7 +1,5 @@
 """Gives all keys one initial value, because the native checker supports only one."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import replace
 from typing import Final

@@ -9,8 +9,6 @@ x=2, and other facts put T1 before T2, then a reader of x=1 precedes T2. Such a 
 its premises in `Fact.because`.
 """
 
-from __future__ import annotations
-
 import heapq
 from collections.abc import Hashable, Iterable, Iterator, Sequence
 from dataclasses import replace

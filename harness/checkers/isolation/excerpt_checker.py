@@ -6,8 +6,6 @@ this module. If possible, the explanation is a cycle of dependencies that the hi
 `search` looks for a valid order, and the explanation is that there is none.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from functools import cached_property, partial
 from typing import Any, Literal

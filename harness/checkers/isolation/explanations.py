@@ -4,8 +4,6 @@ Each clause states one fact with its client, event and values, so that the reade
 the history. Only the relevant elements of a long list are mentioned.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Hashable, Mapping, Sequence
 from itertools import groupby
 from typing import Any, Final, NamedTuple

@@ -4,8 +4,6 @@ As in Elle (Kingsbury & Alvaro 2020), a level is defined by the dependency cycle
 The weak levels also have an axiom about visibility; see `axioms`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import Final, NamedTuple
 

@@ -1,7 +1,5 @@
 """The outcomes of checking an isolation level: a result, or an error about repeated values."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import Any, Final, NamedTuple
 

@@ -8,8 +8,6 @@ For example, A and B both write x=1 and y=1, and R reads x=1 but the initial y. 
 part of A if it read x from A, and only a part of B otherwise.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Hashable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from typing import Any, Final, NamedTuple

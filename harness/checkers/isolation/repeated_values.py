@@ -12,8 +12,6 @@ The verdict is unknown if neither applies. Without ambiguous reads, both histori
 the verdict is exact.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any, NamedTuple
 

@@ -19,8 +19,6 @@ so T2 -> T1. By the same argument on y, T1 -> T2. Saturation has found a cycle, 
 exists, and no branching was needed.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Sequence
 from itertools import combinations, pairwise, permutations
 from typing import Final, Literal

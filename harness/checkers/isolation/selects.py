@@ -1,7 +1,5 @@
 """Parses `select` micro-operations: predicate reads over ranges of keys and values."""
 
-from __future__ import annotations
-
 from collections.abc import Hashable
 from contextlib import suppress
 from decimal import Decimal

@@ -8,8 +8,6 @@ For example, T1 writes x=1 and completes, and later T2 completes with a read of 
 tried first, but it must wait until every reader of the initial x has run. The order is T2, T1.
 """
 
-from __future__ import annotations
-
 import heapq
 from collections import Counter
 from collections.abc import Hashable

@@ -4,8 +4,6 @@ If a value is written twice, a read does not identify its write, but a serial or
 transactions may still explain the history.
 """
 
-from __future__ import annotations
-
 from collections.abc import Hashable
 from functools import lru_cache
 from typing import Any

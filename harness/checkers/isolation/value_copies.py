@@ -3,8 +3,6 @@
 The analysis in Python needs unique values, so `SeparatedReads` wraps each repeat in a `Copy`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Hashable
 from dataclasses import dataclass
 from typing import Any

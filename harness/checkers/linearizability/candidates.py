@@ -5,8 +5,6 @@ than deciding a key. The estimate looks at a few operations of each key. It sets
 keys are shrunk, so it matters only if there are too many keys to shrink them all.
 """
 
-from __future__ import annotations
-
 from collections import Counter, deque
 from collections.abc import Hashable, Iterable, Mapping, Sequence
 from typing import Final, NamedTuple

@@ -9,8 +9,6 @@ For example, if two additions returned 1 and 3 and two others timed out, the ear
 addition becomes `cas 1 2`, and the later one is treated as never having taken effect.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from msgspec.structs import replace

@@ -24,8 +24,6 @@ with brute force. The deciders form a table so that `decide` alone handles the f
 the outcomes.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections.abc import Callable, Collection, Hashable, Mapping, Sequence
 from typing import Any, Final, NamedTuple, cast

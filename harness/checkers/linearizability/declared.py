@@ -19,8 +19,6 @@ A register cannot explain the read. But `write 3` may run in state 5, where `ste
 register returns 3, so the declaration is reported as false.
 """
 
-from __future__ import annotations
-
 import reprlib
 from bisect import bisect_right
 from collections import defaultdict

@@ -6,8 +6,6 @@ installs: on a register, `cas 1 2` requires 1 and installs 2. Other operations a
 search calls back into the model's `step`, once per (state, distinct operation).
 """
 
-from __future__ import annotations
-
 import math
 import sys
 from array import array

@@ -1,7 +1,5 @@
 """The representation of an operation in the linearizability checker."""
 
-from __future__ import annotations
-
 from collections.abc import Hashable
 
 from msgspec import Struct

@@ -6,8 +6,6 @@ examining each `Entry`. `ColumnEntries` answers from the integer columns, and cr
 only for a match, so that a violation in a long history costs little more than its check.
 """
 
-from __future__ import annotations
-
 import heapq
 from array import array
 from bisect import bisect_right

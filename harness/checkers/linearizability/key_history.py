@@ -4,8 +4,6 @@ A counterexample is minimal, so it can't show whether a missing value came back,
 element was inserted. A diagnosis answers such questions from the whole history of the key.
 """
 
-from __future__ import annotations
-
 import heapq
 from collections.abc import Callable, Hashable, Iterable, Iterator, Mapping, Sequence
 from functools import cached_property

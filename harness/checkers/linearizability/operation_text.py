@@ -4,8 +4,6 @@ Shrinking removes irrelevant values from the operations of a counterexample. The
 reads use the recorded result instead, so that they match the history.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any, Final
 

@@ -1,7 +1,5 @@
 """The resource budget of a linearizability check, and its outcome for one key."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Hashable, Sequence
 from typing import Any
 

@@ -3,8 +3,6 @@
 These prefixes are Porcupine's partial linearizations, with a reason for each rejected operation.
 """
 
-from __future__ import annotations
-
 from collections.abc import Hashable, Iterable, Sequence
 from dataclasses import dataclass
 from typing import Any, Final, NamedTuple

@@ -14,8 +14,6 @@ construction restarts soon, with random perturbations and with a higher priority
 were pushed too late. If no order is found, the key is left to the general search.
 """
 
-from __future__ import annotations
-
 import random
 from array import array
 from bisect import bisect_left, bisect_right, insort

@@ -8,8 +8,6 @@ For example, `write 1`, `write 2` and `read 1` all overlap on a register. The or
 2` leaves the read illegal, but `write 1, read 1, write 2` is legal, so the history is linearizable.
 """
 
-from __future__ import annotations
-
 import os
 from array import array
 from collections.abc import Hashable, Sequence

@@ -3,8 +3,6 @@
 Each element must be added once, and removed at most once.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left, bisect_right
 from collections.abc import Hashable, Sequence, Set
 from typing import Any, Final, NamedTuple

@@ -9,8 +9,6 @@ For example, `add 1`, `remove 1` and `size 1` all overlap, and the set starts em
 possible first change is `add 1`. Then `size 1` matches and is linearized, and `remove 1` follows.
 """
 
-from __future__ import annotations
-
 from collections.abc import Hashable, Iterator, Sequence
 from typing import Any, Final, NamedTuple
 

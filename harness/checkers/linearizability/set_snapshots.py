@@ -19,8 +19,6 @@ contradictory observations of one element, by a few elements that allow no order
 or by an impossible size. All other histories are left to the general search.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left, bisect_right
 from collections.abc import Hashable, Iterable, Iterator, Mapping, Sequence
 from heapq import heappop, heappush

@@ -30,8 +30,6 @@ the model has many keys (see `slicing`). Relaxations are tried in batches, which
 failure. A candidate that costs far more to check than the current core is postponed.
 """
 
-from __future__ import annotations
-
 import contextlib
 import copy
 from bisect import bisect_right

@@ -8,8 +8,6 @@ Partitioning by locality (Herlihy & Wing 1990) is too coarse here: it joins all 
 ever used together, which soon means every key.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Hashable, Sequence
 
 from harness.checkers.linearizability.entry import Entry

@@ -14,8 +14,6 @@ Without real-time constraints this is the consecutive-ones property of a matrix,
 decide without a search (Booth & Lueker 1976). They cannot express the times of the changes.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Hashable, Iterator, Mapping, Sequence
 from typing import Final, NamedTuple
 

@@ -3,8 +3,6 @@
 The counterexample has the operations, their longest linearizable prefixes and an explanation.
 """
 
-from __future__ import annotations
-
 from collections.abc import Hashable, Sequence
 from typing import Any, NamedTuple
 

@@ -4,8 +4,6 @@ A missing value is either stale or lost. An extra value is either a duplicate, o
 successful write produced.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Hashable, Iterable, Iterator, Mapping, Sequence
 from itertools import chain, islice, takewhile

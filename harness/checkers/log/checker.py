@@ -1,7 +1,5 @@
 """The verdict on the ordered logs of a run or a history file, with counterexamples."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Callable, Iterable, Iterator
 from typing import Final

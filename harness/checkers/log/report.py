@@ -1,7 +1,5 @@
 """The results of the C++ checker of logs, as `native/log/report.hpp` writes them."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from msgspec import Struct

@@ -1,7 +1,5 @@
 """Checks for replica divergence, during a run and after its last write."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator, Sequence
 from typing import Any, NamedTuple

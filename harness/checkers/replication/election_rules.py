@@ -4,8 +4,6 @@ They need the states that a simulated run observes. See docs/design/failover-rul
 sources.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Sequence
 from typing import Final

@@ -4,8 +4,6 @@ A history and its faults suffice to check them, so they apply in real time too. 
 docs/design/failover-rules.md for their sources. Times are in ns.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from functools import cached_property
 from typing import Final, NamedTuple

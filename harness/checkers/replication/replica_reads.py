@@ -13,8 +13,6 @@ look the same as a value that was restored.
 `Converged` uses only reads after healing, because replicas may lag for as long as a fault lasts.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Hashable, Iterable, Iterator, Sequence
 from itertools import pairwise

@@ -1,7 +1,5 @@
 """Checks that replies are well-formed, and that replicas do not serve the primary's operations."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from harness.checkers.findings import Findings, keys_of

@@ -4,8 +4,6 @@ A register shows only one value, so the order of its versions comes from real ti
 than a value if it was invoked after that value had been written.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from collections.abc import Hashable, Sequence
 from typing import NamedTuple

@@ -1,7 +1,5 @@
 """Determines which consistency models held at the primary, at each node, and across nodes."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 from itertools import product
 from typing import Any, Final

@@ -1,7 +1,5 @@
 """Checks that every hash slot has exactly one owner after all faults are healed."""
 
-from __future__ import annotations
-
 from collections import Counter
 
 from msgspec.structs import replace

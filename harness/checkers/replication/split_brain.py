@@ -1,7 +1,5 @@
 """Checks for split brain: two nodes that serve as the primary at the same time."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from itertools import combinations
 

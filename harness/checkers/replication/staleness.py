@@ -3,8 +3,6 @@
 This is only a measurement, because asynchronous replication does not bound staleness.
 """
 
-from __future__ import annotations
-
 import math
 from collections import Counter
 from collections.abc import Hashable, Iterable, Iterator, Mapping, Sequence

@@ -1,7 +1,5 @@
 """Checks the cluster topology that nodes report to clients after all faults are healed."""
 
-from __future__ import annotations
-
 from harness.checkers.deadlines import SLOT_AGREEMENT_TIMEOUT_S, Deadline, max_recovery_of
 from harness.checkers.general_causes import general_cause
 from harness.checkers.verdict import UNKNOWN, Verdict

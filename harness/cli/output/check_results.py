@@ -1,7 +1,5 @@
 """Lays out the results of individual checks, for runs, hunts and `harness check`."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Mapping
 from typing import Final

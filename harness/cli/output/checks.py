@@ -3,8 +3,6 @@
 The `check_results` module imports the checkers of runs, so it is imported only where it is needed.
 """
 
-from __future__ import annotations
-
 import csv
 import io
 from collections import Counter

@@ -1,7 +1,5 @@
 """Lays out a run's outcome: the first word in a pipe, the closing block and the closing line."""
 
-from __future__ import annotations
-
 from harness.cli.output import screen
 from harness.printing import COLOUR, Styled, echo
 from harness.verdicts import FAILED, PASSED, UNDECIDED

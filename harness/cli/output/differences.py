@@ -1,7 +1,5 @@
 """Lays out failed comparisons, with their values and scripts, for runs and hunts."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Describes one fault for `harness list faults NAME`, from the fault's definition."""
 
-from __future__ import annotations
-
 import inspect
 import json
 import shlex

@@ -4,8 +4,6 @@ Without `--verbose`, each fact appears once. Whatever decides the exit code is a
 failed or unknown required check, the gate, the baseline, untested limits, and what a pass excused.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import Final
 

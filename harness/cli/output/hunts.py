@@ -1,7 +1,5 @@
 """Prints the progress, failures and verdict of `harness hunt` and `harness selftest`."""
 
-from __future__ import annotations
-
 import contextlib
 import shlex
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """Reports a finished matrix: its verdicts, its failures and its pooled table."""
 
-from __future__ import annotations
-
 import textwrap
 from collections import Counter
 from collections.abc import Mapping, Sequence

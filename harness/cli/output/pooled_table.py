@@ -1,7 +1,5 @@
 """Prints the pooled table, in as many parts as the width of the output requires."""
 
-from __future__ import annotations
-
 import textwrap
 from collections.abc import Iterator, Sequence
 from itertools import zip_longest

@@ -1,7 +1,5 @@
 """Lays out the damaged files and new errors that follow the steps of a failure."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import Final

@@ -1,7 +1,5 @@
 """Reports finished runs as text, JSON, JUnit XML or a Markdown summary."""
 
-from __future__ import annotations
-
 import contextlib
 import time
 from collections import Counter

@@ -1,7 +1,5 @@
 """The rows of a run's output, which a terminal wraps and a pipe gets as single lines."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from pathlib import Path
 from typing import NamedTuple

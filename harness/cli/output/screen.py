@@ -1,7 +1,5 @@
 """Terminal output: wrapped paragraphs, the closing verdict, and handling of broken pipes."""
 
-from __future__ import annotations
-
 import os
 import re
 import sys

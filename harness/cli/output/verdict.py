@@ -4,8 +4,6 @@ The order is the same on a terminal and in a pipe. `findings` selects what lies 
 and the next step, and `results` adds the closing line.
 """
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Mapping, Sequence
 

@@ -5,8 +5,6 @@ explicit subnet. So placeholder containers occupy the lower free addresses while
 its networks. This also leaves the container's configuration unchanged.
 """
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 import shutil

@@ -4,8 +4,6 @@ Containers are selected by Compose project or by label. Only faults change them.
 undone when its fault heals, or when the run ends for any reason.
 """
 
-from __future__ import annotations
-
 import contextlib
 import json
 import sys

@@ -1,7 +1,5 @@
 """The base class of the environments for new and for existing Docker containers."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from typing import Any

@@ -8,8 +8,6 @@ their state before the run, passed as JSON: {id: {network: settings}}. OTHERS de
 selected containers, which may have taken the address of a stopped one. Both actions are idempotent.
 """
 
-from __future__ import annotations
-
 import json
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """Runs administrative programs in containers, see `CanExecute`."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import time

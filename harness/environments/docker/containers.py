@@ -1,7 +1,5 @@
 """Selects existing containers, and reads their names, networks and ports."""
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Collection, Mapping, Sequence
 from datetime import UTC, datetime

@@ -4,8 +4,6 @@ The SDK cannot be relied on for this. Version 7.1 ignores contexts. Version 7.2 
 engine if a context is missing, and reads ~/.docker if DOCKER_CONFIG has no config.json.
 """
 
-from __future__ import annotations
-
 import hashlib
 import json
 import os

@@ -1,7 +1,5 @@
 """Access to the Docker engine. The SDK's calls block, so they run in threads."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

@@ -3,8 +3,6 @@
 An image contains a server or the installed package, with its shared libraries.
 """
 
-from __future__ import annotations
-
 import hashlib
 import os
 import tarfile

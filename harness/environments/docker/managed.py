@@ -1,7 +1,5 @@
 """Runs the nodes as new Docker containers on a dedicated network."""
 
-from __future__ import annotations
-
 import contextlib
 import ipaddress
 import itertools

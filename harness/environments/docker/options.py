@@ -1,7 +1,5 @@
 """Command-line options of the Docker environments; importable without the Docker SDK."""
 
-from __future__ import annotations
-
 from harness.inputs.env_options import Option
 
 # Selecting running containers implies the environment docker-attached.

@@ -4,8 +4,6 @@ The containers' owner must configure them to preload the library. The harness re
 data through the path of its volume on this machine.
 """
 
-from __future__ import annotations
-
 import json
 from pathlib import PurePosixPath
 from typing import Any

@@ -3,8 +3,6 @@
 On Python 3.13 and later, urllib3's context rejects CAs that the `docker` command accepts.
 """
 
-from __future__ import annotations
-
 import ssl
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Identifies the local process that opened a TCP connection, using Linux's socket tables."""
 
-from __future__ import annotations
-
 import os
 import socket
 import struct

@@ -1,7 +1,5 @@
 """The harness's side of the fault proxy: starts the process, sends commands, and stops it."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import subprocess

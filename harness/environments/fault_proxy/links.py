@@ -1,7 +1,5 @@
 """Opens the fault proxy's connections, then hands them to the C++ forwarding code."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import socket

@@ -21,8 +21,6 @@ the client socket identifies the link. A server's additional port, such as `peer
 links, such as (a/peer, b/peer), and a fault on (a, b) applies to these too.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import json

@@ -1,7 +1,5 @@
 """Configures kr8s, which sends the requests, with one resolved context and its credentials."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import ssl

@@ -4,8 +4,6 @@ Nothing has to be undone if the harness is killed: controllers replace deleted p
 rules expire.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import weakref

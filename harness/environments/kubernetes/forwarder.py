@@ -9,8 +9,6 @@ Every connection has its own stream to the API server, so nothing remains broken
 the client's connection and repeats no bytes, which leaves the requests in flight indeterminate.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import json

@@ -3,8 +3,6 @@
 No error message quotes a value that may be a secret.
 """
 
-from __future__ import annotations
-
 import contextlib
 import ipaddress
 import json

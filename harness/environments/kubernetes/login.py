@@ -1,7 +1,5 @@
 """Obtains and renews the credentials of a context, once for all threads and processes of a run."""
 
-from __future__ import annotations
-
 import base64
 import contextlib
 import json

@@ -1,7 +1,5 @@
 """Collects container logs and pod events. Logs are streamed, because they vanish with a pod."""
 
-from __future__ import annotations
-
 import asyncio
 import math
 from collections.abc import Callable, Iterator, Sequence

@@ -4,8 +4,6 @@ The rules apply only while the harness renews a lease, an element of an nftables
 The kernel therefore heals a partition even if the harness dies or loses the API server.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import functools

@@ -1,7 +1,5 @@
 """The fields of pods and Services that the harness reads."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from datetime import datetime
 from typing import Any

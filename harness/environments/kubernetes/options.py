@@ -1,7 +1,5 @@
 """Command-line options of the Kubernetes environment, which also takes --label and --image."""
 
-from __future__ import annotations
-
 from harness.inputs.env_options import Option
 
 OPTIONS = (

@@ -1,7 +1,5 @@
 """Finds out what the cluster allows, without changing anything."""
 
-from __future__ import annotations
-
 import base64
 from collections.abc import Mapping, Sequence
 from http import HTTPStatus

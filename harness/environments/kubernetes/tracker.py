@@ -1,7 +1,5 @@
 """Follows the selected pods, and decides which new pod replaces which deleted pod."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import json

@@ -5,8 +5,6 @@ sender. Packets are identified by address, and also by TCP port where the addres
 other processes. All functions are pure: they return input for `nft -f -`, or parse output.
 """
 
-from __future__ import annotations
-
 import ipaddress
 import json
 import sys

@@ -7,8 +7,6 @@ after the partition heals.
 Client links need the proxy because all clients share one IP address.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections.abc import Mapping, Sequence

@@ -5,8 +5,6 @@ device, with one class for each delay. nftables assigns packets to a class by se
 priority; all other packets pass undelayed. A device that already has a custom qdisc is left alone.
 """
 
-from __future__ import annotations
-
 import json
 import re
 import shlex

@@ -1,7 +1,5 @@
 """TCP settings for nodes: retransmit quickly, and for longer than a partition lasts."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 # tcp_rto_max_ms exists since Linux 6.15.

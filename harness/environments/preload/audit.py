@@ -6,8 +6,6 @@ module `journal` describes. The comparison allows for a process that was killed 
 the call's journal line.
 """
 
-from __future__ import annotations
-
 from collections.abc import Container, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Final, NamedTuple

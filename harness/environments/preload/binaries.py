@@ -1,7 +1,5 @@
 """Recognizes the programs that an LD_PRELOAD library cannot reach: static and Go binaries."""
 
-from __future__ import annotations
-
 import functools
 import mmap
 import os

@@ -1,7 +1,5 @@
 """Locates the LD_PRELOAD library for disk and clock faults, and sends commands to it."""
 
-from __future__ import annotations
-
 import shlex
 from dataclasses import dataclass, replace
 from pathlib import Path

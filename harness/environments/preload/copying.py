@@ -1,7 +1,5 @@
 """Reads the damaged files from a server's host, just before and after a power loss changes them."""
 
-from __future__ import annotations
-
 import base64
 import binascii
 import shlex

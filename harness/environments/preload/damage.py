@@ -1,7 +1,5 @@
 """Translates a journal, and the choices of a power loss, into facts about each file."""
 
-from __future__ import annotations
-
 import math
 from collections import Counter
 from collections.abc import Container, Iterable, Iterator, Mapping, Sequence

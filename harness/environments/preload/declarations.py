@@ -1,7 +1,5 @@
 """Where a server is declared to keep its data, and which of its files contradict that."""
 
-from __future__ import annotations
-
 import fnmatch
 import glob
 import os

@@ -8,8 +8,6 @@ ext4 and XFS log changes of size apart from the data, so any sync of a file, eve
 failed one, makes its truncations and preallocations durable.
 """
 
-from __future__ import annotations
-
 import enum
 from collections.abc import Collection
 from dataclasses import dataclass, field

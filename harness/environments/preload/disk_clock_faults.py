@@ -1,7 +1,5 @@
 """Implements disk and clock faults for environments, by intercepting the servers' calls."""
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import contextlib

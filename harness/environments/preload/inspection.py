@@ -1,7 +1,5 @@
 """Reads the journal and the state of files from a server's host, with standard shell tools."""
 
-from __future__ import annotations
-
 import os
 import re
 import shlex

@@ -44,8 +44,6 @@ the data first (auto_da_alloc); on XFS the name may end up referring to an empty
 can make the size of an append durable before its data; see the module `power`.
 """
 
-from __future__ import annotations
-
 import os
 from collections import defaultdict
 from dataclasses import dataclass, field

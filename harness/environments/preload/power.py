@@ -14,8 +14,6 @@ the journal may lack a sync, and undoing a write could destroy durable data. In 
 undone, and `Loss.bypassed` gives the reasons.
 """
 
-from __future__ import annotations
-
 import math
 import os
 import random

@@ -3,8 +3,6 @@
 Nothing here influences which changes a power loss discards.
 """
 
-from __future__ import annotations
-
 from collections.abc import Container, Mapping, Sequence
 from dataclasses import dataclass, field
 

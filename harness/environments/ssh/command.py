@@ -1,7 +1,5 @@
 """Runs administrative programs on an SSH host, see `CanExecute`."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import secrets

@@ -5,8 +5,6 @@ does not know as true. It is the fallback on machines without `ssh`, and it expa
 leaves unexpanded: `~` and `%r` in key paths, `%h` and `%p` in a command.
 """
 
-from __future__ import annotations
-
 import getpass
 import re
 import shlex

@@ -4,8 +4,6 @@ A shell is one `sh` that reads scripts from a channel, so a script costs one rou
 SSH session. Scripts never appear in process arguments, where other users could read them.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import functools

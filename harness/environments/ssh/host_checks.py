@@ -1,7 +1,5 @@
 """Checks whether SSH hosts have the programs and privileges that a run needs."""
 
-from __future__ import annotations
-
 from harness.environments.network import shaping
 from harness.environments.plugins import executables
 from harness.environments.ssh import scripts

@@ -6,8 +6,6 @@ watchdog undoes all changes when the harness's heartbeats stop. Later scripts fi
 watchdog has not cleaned up yet.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import ipaddress

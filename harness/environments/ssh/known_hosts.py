@@ -3,8 +3,6 @@
 paramiko's own parser knows neither markers nor patterns, and only one key of each type per host.
 """
 
-from __future__ import annotations
-
 import base64
 import contextlib
 import hmac

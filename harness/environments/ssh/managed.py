@@ -1,7 +1,5 @@
 """Starts the nodes as processes on remote hosts over SSH."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import secrets

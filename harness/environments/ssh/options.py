@@ -1,7 +1,5 @@
 """Command-line options of the SSH environments; importable without paramiko."""
 
-from __future__ import annotations
-
 from harness.inputs.env_options import Option
 
 SSH_ENVIRONMENTS = ("ssh", "ssh-service")

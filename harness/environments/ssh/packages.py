@@ -1,7 +1,5 @@
 """Uploads a server with its libraries, or this package in a venv, to an SSH host."""
 
-from __future__ import annotations
-
 import io
 import shlex
 import sys

@@ -5,8 +5,6 @@ identifies the descendants. Each function takes a pid, a marker (the RLIMIT_LOCK
 descendants inherit) and the control group of a systemd service; any of these may be empty.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 FUNCTIONS: Final = r"""

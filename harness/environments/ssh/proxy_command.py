@@ -4,8 +4,6 @@ The command's stdin and stdout are one end of a socket pair. paramiko's own `Pro
 used, because it reads pipes in its own loop and leaks the process and the pipes.
 """
 
-from __future__ import annotations
-
 import shlex
 import socket
 import subprocess

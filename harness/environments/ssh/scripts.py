@@ -12,8 +12,6 @@ Each run has a folder on each host, with these files:
     watchdog.sh   runs undo.sh when `write_heartbeat` has not changed for `HEARTBEAT_TIMEOUT_S`
 """
 
-from __future__ import annotations
-
 import base64
 import os
 import shlex

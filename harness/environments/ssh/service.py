@@ -1,7 +1,5 @@
 """Injects faults over SSH into servers that a service manager such as systemd already runs."""
 
-from __future__ import annotations
-
 import asyncio
 import secrets
 from collections.abc import Collection, Sequence

@@ -1,7 +1,5 @@
 """Shell functions that control a service under systemd, runit, supervisord or OpenRC."""
 
-from __future__ import annotations
-
 import shlex
 
 from harness.environments.ssh.process_tree import FUNCTIONS

@@ -1,7 +1,5 @@
 """Lists SSH hosts as members, and finds the services that run their nodes and monitors."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import Mapping, Sequence

@@ -4,8 +4,6 @@ A failing run also keeps copies of these files. `harness.results.disk_evidence.k
 the folders that hold them.
 """
 
-from __future__ import annotations
-
 from typing import ClassVar, Literal
 
 import msgspec

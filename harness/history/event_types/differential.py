@@ -1,7 +1,5 @@
 """The events of the workload `differential`, from which its checks derive their verdicts."""
 
-from __future__ import annotations
-
 import re
 from typing import ClassVar, Final
 

@@ -1,7 +1,5 @@
 """What an automatic failover needs, and the event that records a wait for a failover."""
 
-from __future__ import annotations
-
 from typing import ClassVar, Literal
 
 import msgspec

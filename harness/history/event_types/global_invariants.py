@@ -1,7 +1,5 @@
 """The events in which a simulated target reports what its observer of global invariants found."""
 
-from __future__ import annotations
-
 from typing import ClassVar
 
 import msgspec

@@ -1,7 +1,5 @@
 """The event that places faults and exits in the logs, whose lines may have no timestamps."""
 
-from __future__ import annotations
-
 from typing import ClassVar
 
 import msgspec

@@ -1,7 +1,5 @@
 """Events that state what a run could and could not observe."""
 
-from __future__ import annotations
-
 from typing import ClassVar, Final, Literal
 
 import msgspec

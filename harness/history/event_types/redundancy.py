@@ -1,7 +1,5 @@
 """What a run with a requested failover observed about the provider's replacement of replicas."""
 
-from __future__ import annotations
-
 from typing import ClassVar, NamedTuple
 
 import msgspec

@@ -1,7 +1,5 @@
 """The event in which a simulated real server reports the reload of its append-only file."""
 
-from __future__ import annotations
-
 from typing import ClassVar, Literal
 
 import msgspec

@@ -4,8 +4,6 @@ They are stored as events instead of operations. Checks, counts and plans of the
 therefore never include a read that may be stale.
 """
 
-from __future__ import annotations
-
 from typing import ClassVar
 
 import msgspec

@@ -1,7 +1,5 @@
 """The replication ids and offsets that nodes reported when their roles were polled."""
 
-from __future__ import annotations
-
 from typing import ClassVar
 
 import msgspec

@@ -4,8 +4,6 @@ No migration can supply such evidence. `harness.judging.not_recorded` makes the 
 unknown, so the checkers can assume a current recording.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import NamedTuple
 

@@ -3,8 +3,6 @@
 A history has no format number, so format 1 is recognized by the values of its events.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Mapping
 from typing import Any, Final

@@ -4,8 +4,6 @@ The format number in test.json applies to all files of a run. Each step converts
 next format before it is decoded. Format 1 had no number and no plan.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterator, Mapping
 from pathlib import Path

@@ -4,8 +4,6 @@ Results are derived data, so their details are not upgraded. Whatever needs the 
 run again.
 """
 
-from __future__ import annotations
-
 import re
 from typing import Final
 

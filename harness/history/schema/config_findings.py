@@ -1,7 +1,5 @@
 """What the harness has noticed, supplied or repaired in a user's configuration."""
 
-from __future__ import annotations
-
 from enum import StrEnum
 from typing import Final
 

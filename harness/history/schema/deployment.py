@@ -1,7 +1,5 @@
 """The state of an existing deployment before and after a run."""
 
-from __future__ import annotations
-
 import msgspec
 
 

@@ -1,7 +1,5 @@
 """Evidence that a check sets aside, and the words in which every output reports it."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from enum import StrEnum
 from typing import Final, Literal, NamedTuple

@@ -1,7 +1,5 @@
 """The part of results.json that shows what a failure's faults left on the nodes."""
 
-from __future__ import annotations
-
 import msgspec
 
 

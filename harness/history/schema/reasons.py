@@ -1,7 +1,5 @@
 """The codes in `Verdict.reasons`, which programs read instead of a verdict's wording."""
 
-from __future__ import annotations
-
 from enum import StrEnum
 
 

@@ -1,7 +1,5 @@
 """The schema of a run's requirements, which test.json and results.json store."""
 
-from __future__ import annotations
-
 import msgspec
 
 

@@ -5,8 +5,6 @@ lines prove a crash even if the started process keeps running, as when a forked 
 wrapper restarts its server. Other lines count only if the process then exited with an error.
 """
 
-from __future__ import annotations
-
 import re
 import signal
 from collections.abc import Iterator, Sequence

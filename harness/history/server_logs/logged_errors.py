@@ -1,7 +1,5 @@
 """Finds the errors that a server logs when it cannot apply a command or load a snapshot."""
 
-from __future__ import annotations
-
 import re
 from typing import Final
 

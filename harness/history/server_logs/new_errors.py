@@ -4,8 +4,6 @@ It needs no knowledge of the server's messages. Two lines count as the same erro
 only in times, directories and numbers.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Container, Iterable, Iterator
 from functools import lru_cache

@@ -1,7 +1,5 @@
 """The commands and replies of an operation, as a workload reconstructs them for a drawing."""
 
-from __future__ import annotations
-
 from typing import Any, Final, NamedTuple
 
 from harness.history.operations import Pair

@@ -4,8 +4,6 @@ The decoders do not validate, because checkers report a value of another type as
 A `Pair` yields its result if it is ok, and its request otherwise.
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple, NotRequired, TypedDict
 
 from harness.history.operations import Op, Pair

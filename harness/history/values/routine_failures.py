@@ -3,8 +3,6 @@
 Histories store these texts, so they never change.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from harness.history.operations import LOGIN_REFUSED, Op

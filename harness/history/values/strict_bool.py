@@ -5,8 +5,6 @@ therefore replace each bool with a `Truth`, which equals only itself and that bo
 in every model would be easy to forget, and a string would collide with the reply "true".
 """
 
-from __future__ import annotations
-
 import enum
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Distinguishes real timestamps in a history from placeholders."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Final
 

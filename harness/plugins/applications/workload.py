@@ -4,8 +4,6 @@ These workloads send no operations themselves. They implement `running.phases.Re
 through which the harness runs and checks an application, or a client library (`--driver`).
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager
 from pathlib import Path

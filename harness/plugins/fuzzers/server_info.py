@@ -1,7 +1,5 @@
 """Queries a server's version, clock and commands, for the workloads of random commands."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from typing import Any, NamedTuple

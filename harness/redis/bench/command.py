@@ -1,7 +1,5 @@
 """`harness bench`: benchmarks of the reference MemoryDB, Redis and Valkey, side by side."""
 
-from __future__ import annotations
-
 import resource
 import signal
 from pathlib import Path

@@ -10,8 +10,6 @@ scheduled start. That avoids coordinated omission: clients that wait for replies
 during a stall, and so hide it.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import platform

@@ -1,7 +1,5 @@
 """Writes the results of a benchmark as a page, bench.html, and as JSON, bench.json."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

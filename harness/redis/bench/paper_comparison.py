@@ -5,8 +5,6 @@ machines. This module therefore compares properties that every implementation of
 have, such as ratios.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Sequence
 from functools import partial
 from typing import NamedTuple

@@ -1,7 +1,5 @@
 """Starts servers side by side on this machine, without a proxy in front of them."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import shutil

@@ -1,7 +1,5 @@
 """The Redis commands for the database-neutral workloads: one subclass for each workload."""
 
-from __future__ import annotations
-
 from harness.checkers.durability.ledger import TraceableWorkload
 from harness.checkers.verdict import Checker
 from harness.redis.checkers.log_audit import LogAudit

@@ -1,7 +1,5 @@
 """Redis commands for the workload `bank`. The accounts of a bank are in one hash slot."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any
 

@@ -6,8 +6,6 @@ than a run. In the history, a batch is one register, whose value is 1 when all i
 values.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 import msgspec

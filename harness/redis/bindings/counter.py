@@ -1,7 +1,5 @@
 """Redis commands for the workload `counter`."""
 
-from __future__ import annotations
-
 from harness.checkers.verdict import Checker
 from harness.history.operations import Op, Pair
 from harness.history.values.exchanges import Exchange, argument_and_result

@@ -4,8 +4,6 @@ A label is written for a drawing, and may abbreviate, as `EVAL cas k1 2 3` does.
 are known to be complete are accepted.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from typing import Final

@@ -1,7 +1,5 @@
 """Redis commands for the workload `lock`."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from harness.checkers.durability.ledger import Effect

@@ -1,7 +1,5 @@
 """Redis commands for the workload `log`. The entry id 1700-2 is the position 1700002."""
 
-from __future__ import annotations
-
 import re
 from typing import Any
 

@@ -8,8 +8,6 @@ knows for certain which client blocked first, so the operation `waiting` polls C
 recognizable there, each client uses the index of its operation as its name.
 """
 
-from __future__ import annotations
-
 import asyncio
 import re
 from collections.abc import Iterable, Mapping, Sequence

@@ -1,7 +1,5 @@
 """Variants of a single read. A server that delays replies until a commit must delay each one."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any, Final
 

@@ -4,8 +4,6 @@ They add compare-and-set by WATCH, and batches of keys that are written only onc
 On servers that the harness starts, a separate reader also samples the replicas.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from msgspec.structs import replace

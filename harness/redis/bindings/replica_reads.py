@@ -6,8 +6,6 @@ also stores it under a second key, and another transaction reads both keys. If t
 element differs from the second key, a node has exposed part of a transaction.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from harness.checkers.durability.ledger import Effect

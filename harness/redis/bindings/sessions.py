@@ -4,8 +4,6 @@ A third of the appends are followed by WAIT. They are sent in several ways, such
 script, because WAIT must cover a write however it was sent.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 import redis.exceptions as rx

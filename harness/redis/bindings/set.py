@@ -4,8 +4,6 @@ The operation `contains` is an SMOVE of the element from the set to itself. That
 and tests that the reply to a write command reveals only data that a read may reveal.
 """
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from harness.checkers.verdict import Checker

@@ -1,7 +1,5 @@
 """Parses the stream entries that the workloads `log` and `stream` write: one field each."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from harness.redis.client import WrongReply, replies

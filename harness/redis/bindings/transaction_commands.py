@@ -1,7 +1,5 @@
 """Commands for transaction workloads: variants of writes, WATCH, and pipelines."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Mapping, Sequence
 from typing import Any, Final

@@ -3,8 +3,6 @@
 Redis does not roll back a script, so the writes before the failure must persist.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import Any, Final
 

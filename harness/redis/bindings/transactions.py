@@ -5,8 +5,6 @@ Besides MULTI and EXEC (`txn`), transactions are sent as Lua scripts (`script`) 
 are one plain GET or LRANGE, because a cache or a proxy may treat a command in MULTI differently.
 """
 
-from __future__ import annotations
-
 import re
 from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence

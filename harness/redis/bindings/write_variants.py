@@ -1,7 +1,5 @@
 """Variants of a single write. A WAIT that follows must cover the write in every variant."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Mapping, Sequence
 from typing import Any, Final

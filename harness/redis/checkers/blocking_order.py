@@ -8,8 +8,6 @@ Example: the server lists pop A as blocked, and then pop B is invoked. Element 1
 acknowledged, and then element 2. If B returns 1 and A returns 2, B has overtaken A.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections.abc import Hashable, Iterator, Sequence
 from itertools import product

@@ -1,7 +1,5 @@
 """Computes the earliest time at which a write can be durable while faults slow down fsync."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from harness.account.faults import Faults

@@ -1,7 +1,5 @@
 """A model of a queue together with its held elements: processing lists or pending entries."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Hashable, Sequence
 from itertools import pairwise
 from typing import Any, Final, NamedTuple

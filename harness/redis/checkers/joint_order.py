@@ -8,8 +8,6 @@ destination needs the pop of 2 first.
 queues that `_unproven_queues` cannot prove valid from their parts.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Hashable, Mapping, Sequence
 from itertools import pairwise
 from typing import Any, Final

@@ -1,7 +1,5 @@
 """Audits a history against the database's transaction log, which serves as ground truth."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Container, Sequence
 from itertools import compress, islice

@@ -1,7 +1,5 @@
 """A server that is newer than the model may have changed a reply on purpose."""
 
-from __future__ import annotations
-
 from typing import Any, Final
 
 from msgspec.structs import replace

@@ -4,8 +4,6 @@ Such an element is *held*: in the processing list that BLMOVE moved it to, or am
 entries of a stream consumer.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Hashable, Iterable, Mapping
 from typing import Any

@@ -10,8 +10,6 @@ B is subscribed to the same channel from 1 s to 4 s and does not. Every instant 
 received the message is inside B's subscription, so B missed the message.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, Final, NamedTuple
 

@@ -5,8 +5,6 @@ acknowledged. Clients make these changes to an entry sequentially. So the possib
 query follow from the last change that completed before it, and from the changes in flight.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Hashable
 from itertools import pairwise
 from typing import Any, NamedTuple

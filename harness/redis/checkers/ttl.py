@@ -10,8 +10,6 @@ treats the expiry as an operation, and searches for an order that explains all r
 together.
 """
 
-from __future__ import annotations
-
 from collections.abc import Hashable, Sequence
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Checks that WATCH aborts a transaction only if a watched key was modified."""
 
-from __future__ import annotations
-
 from collections.abc import Hashable, Iterator, Mapping, Sequence
 
 from harness.account.faults import Faults

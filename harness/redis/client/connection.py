@@ -5,8 +5,6 @@ is no pool, retry, health check or automatic reconnect, so each invocation sends
 most once.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import Callable, Sequence

@@ -1,7 +1,5 @@
 """Topology discovery: a client queries the servers for primaries, as with Sentinel and Cluster."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Protocol, runtime_checkable
 

@@ -7,8 +7,6 @@ outcome also depends on how the operation was sent: a script that ends with WRON
 have written.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Final, Literal
 

@@ -4,8 +4,6 @@ Servers have separate code for a command that arrives alone, in a pipeline, or i
 read were pipelined with ROLE, a run would never test the path that serves ordinary clients.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Sequence
 from typing import Any, Final

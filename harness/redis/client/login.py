@@ -3,8 +3,6 @@
 Repeating a login is safe, because no command of an operation has been sent yet.
 """
 
-from __future__ import annotations
-
 import re
 import time
 from collections.abc import Awaitable, Callable

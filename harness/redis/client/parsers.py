@@ -6,8 +6,6 @@ its pipeline. These parsers return a plain `ResponseError` instead: it keeps its
 client follows it. So the slot and the port of every `AskError` are in range.
 """
 
-from __future__ import annotations
-
 import re
 from typing import Any, Final
 

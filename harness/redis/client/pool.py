@@ -4,8 +4,6 @@ Connections are reused because connecting costs more than most operations, and b
 operation then tests any state that an earlier operation left on the connection.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from harness.redis.client.connection import RedisConnection

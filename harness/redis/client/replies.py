@@ -6,8 +6,6 @@ begins with `wrong reply: `, which the check `replies` reports. Error replies ar
 module `errors` classifies them.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from typing import Any, Final

@@ -1,7 +1,5 @@
 """How a Redis-compatible server differs from Redis, as far as its connections must know."""
 
-from __future__ import annotations
-
 from collections.abc import Container, Sequence
 from typing import Any, Final
 

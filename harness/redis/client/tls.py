@@ -7,8 +7,6 @@ A mismatch rarely produces a useful error: a server without TLS waits for a line
 comes, and a server with TLS closes the connection.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import socket

@@ -1,7 +1,5 @@
 """Queries the version of Redis or Valkey that a server reports."""
 
-from __future__ import annotations
-
 import redis.exceptions as rx
 
 from harness.redis.client.connection import RedisConnection

@@ -4,8 +4,6 @@ Unlike typical Redis clients, it never retries a command: an INCR whose first re
 be applied twice. It does follow one MOVED or ASK, because those prove that nothing was executed.
 """
 
-from __future__ import annotations
-
 import contextlib
 import re
 import secrets

@@ -1,7 +1,5 @@
 """Write concern: the acknowledgements required for each write, by WAIT or WAITAOF."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Awaitable, Callable
 from typing import Final

@@ -8,8 +8,6 @@ Each is an ordinary run whose workload is a fixed script. The modules are:
 - `terminal`, `page` and `drawing` present the outcomes as text, HTML and SVG.
 """
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Callable
 from pathlib import Path

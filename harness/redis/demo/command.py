@@ -1,7 +1,5 @@
 """`harness demo`: the lost-write example."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import click

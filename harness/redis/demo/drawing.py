@@ -4,8 +4,6 @@ The vertical axis is the order of events, not a clock, so the same replies alway
 drawing. Panels that stand side by side have their faults at the same height.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from itertools import zip_longest

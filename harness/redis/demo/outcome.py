@@ -1,7 +1,5 @@
 """The runs of the demo, with their expected outcomes and their recorded results."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Final, Literal, NamedTuple

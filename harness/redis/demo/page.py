@@ -1,7 +1,5 @@
 """Renders the HTML page of the demo, which shows all runs with two panels side by side."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Sequence
 from pathlib import Path

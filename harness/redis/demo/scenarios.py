@@ -1,7 +1,5 @@
 """The scripts of the demo: a lost write, a blocked read, and a stale read at a replica."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from typing import Any

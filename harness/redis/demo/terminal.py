@@ -1,7 +1,5 @@
 """Prints the runs of the demo, in lines of at most 80 columns apart from paths."""
 
-from __future__ import annotations
-
 import itertools
 import textwrap
 from collections.abc import Sequence

@@ -4,8 +4,6 @@ A history has operations such as `write 2`, which is what checkers need. The tra
 commands behind them (`SET A 2`, `WAIT 1 500`), which is what the demo shows.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import Final

@@ -13,8 +13,6 @@ Server options select the code path that `resync` tests: `repl-diskless-sync`,
 such as `repl-backlog-size=16kb`, makes ordinary partitions end in a full resynchronization too.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import math

@@ -4,8 +4,6 @@ On an idle network, a reset falls between two commands. A cut at a byte leaves t
 of a command, transaction or RDB file, which it must discard before it resumes at the right offset.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import random

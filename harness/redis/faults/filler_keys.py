@@ -1,7 +1,5 @@
 """Temporary keys that give a background save of a small dataset enough keys to slow down."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import AsyncIterator
 from typing import Final

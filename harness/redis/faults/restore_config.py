@@ -3,8 +3,6 @@
 Usage: `python -m harness.redis.faults.restore_config JSON`
 """
 
-from __future__ import annotations
-
 import json
 import os
 import sys

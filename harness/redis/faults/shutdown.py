@@ -4,8 +4,6 @@ A snapshot that is saved at shutdown contains the replication id and offset. So 
 append-only file, the restart is followed by a partial resynchronization, which no kill leads to.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import Literal
 

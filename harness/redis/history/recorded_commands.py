@@ -3,8 +3,6 @@
 The value of an operation is [key group, [arguments, reply, request time, reply time]].
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any, NamedTuple
 

@@ -3,8 +3,6 @@
 A server exits if it cannot load its file, so no other observation of a run may follow this one.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

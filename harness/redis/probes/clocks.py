@@ -6,8 +6,6 @@ matters is not a clock's absolute value, but that its offset from the harness's 
 constant. The times of each request and its reply bound that offset.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import AsyncIterator, Callable, Sequence

@@ -5,8 +5,6 @@ redirection, and listing a departed node costs a timeout. Gossip may be delayed,
 until all replies are correct or it times out.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from itertools import pairwise

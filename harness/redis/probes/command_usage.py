@@ -1,7 +1,5 @@
 """Finds the commands that the servers support but have not executed, from INFO commandstats."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import Awaitable, Callable, Sequence

@@ -8,8 +8,6 @@ such as RPUSH or REPLICAOF, is only looked up with COMMAND INFO.
 A command counts as missing only with evidence. If in doubt, the run sends it and shows its errors.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import re

@@ -1,7 +1,5 @@
 """Counts and saves the data of running servers, and verifies that their replicas have it."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import re

@@ -4,8 +4,6 @@ The value of such a key is unknown until a command overwrites it completely. All
 empty, as on servers that the harness has started.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from harness.redis.client import RedisConnection, replies

@@ -4,8 +4,6 @@ A known bug explains a difference only in the affected versions, only in the par
 affects and, if the commands are known, only after the responsible command.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import functools
 import re

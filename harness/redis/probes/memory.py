@@ -1,7 +1,5 @@
 """Reads how much of their `maxmemory` running servers have left."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from typing import Final

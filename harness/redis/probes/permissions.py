@@ -4,8 +4,6 @@ A restricted user may rarely send ACL GETUSER or ACL DRYRUN. But a server also c
 when it queues a command, so a write is probed in a transaction that is never executed.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import re

@@ -4,8 +4,6 @@ Nodes may report that they are healthy before they accept writes. The test delet
 not exist, because any other write would be visible to clients and to the replica comparison.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import Counter
 from collections.abc import Callable

@@ -14,8 +14,6 @@ primary triggers the deletion. So replicas are read first, and their expired key
 before the probe reads the primary.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import Counter
 from collections.abc import Callable, Container, Sequence

@@ -7,8 +7,6 @@ stayed at the same position have applied the same writes. A replica may still se
 cache, so a difference is a bug once it has persisted for as long as in the final comparison.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections import Counter

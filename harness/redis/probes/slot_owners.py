@@ -1,7 +1,5 @@
 """Polls the nodes of a sharded target until they agree on the owner of every slot."""
 
-from __future__ import annotations
-
 import asyncio
 import hashlib
 from abc import abstractmethod

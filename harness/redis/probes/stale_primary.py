@@ -8,8 +8,6 @@ primary serves none. In a simulation the harness is notified of a takeover immed
 quarter of a run's time.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Sequence
 from typing import Final

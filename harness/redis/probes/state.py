@@ -5,8 +5,6 @@ field TTLs, stream metadata and function libraries. Encodings, idle times, acces
 the cached count of a HyperLogLog are local to a server, and are not part of the state.
 """
 
-from __future__ import annotations
-
 import hashlib
 import json
 import re

@@ -1,7 +1,5 @@
 """Reads the state of a server in a few pipelines, without DEBUG commands."""
 
-from __future__ import annotations
-
 import contextlib
 import hashlib
 import re

@@ -1,7 +1,5 @@
 """Reads the parts of a stream that must be equal on a primary and its replicas."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Sequence
 from typing import Any, Final, NamedTuple
 

@@ -4,8 +4,6 @@ These commands name no key. A server that delays replies only for the keys that 
 expose uncommitted writes through them, and still pass every other workload.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Publish Pub/Sub messages, alone or together with a write, and check their delivery."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, Final
 

@@ -4,8 +4,6 @@ The state of a delivered entry is visible only through further commands. So some
 by other consumers and acknowledged later, one step at a time, while XPENDING polls their owners.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from functools import partial
 from typing import Any

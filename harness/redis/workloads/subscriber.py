@@ -1,7 +1,5 @@
 """A Pub/Sub client that subscribes to channels for a while and records the messages."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections import deque

@@ -8,8 +8,6 @@ Modifying a value must preserve its TTL. So scripts *touch* some keys: they writ
 the value, and do nothing if the key has expired.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 import msgspec

@@ -5,8 +5,6 @@ exposes a value before any replica has it, so a failover can lose a value that w
 cannot lose a value that every replica has in memory.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Describes operations briefly, for the labels of the bars in a drawing."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from typing import Any, Final

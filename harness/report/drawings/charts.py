@@ -4,8 +4,6 @@ The drawing shows latency, throughput, and the rows of faults and node roles tha
 computes.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, Final

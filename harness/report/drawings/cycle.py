@@ -1,7 +1,5 @@
 """Draws a dependency cycle: what each transaction read and wrote, and why it precedes the next."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final, NamedTuple
 

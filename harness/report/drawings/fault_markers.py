@@ -4,8 +4,6 @@ Few of a run's faults matter to one violation: the promotion after which a write
 the fault that kept the write from reaching the new primary. The table of faults lists the others.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 import msgspec

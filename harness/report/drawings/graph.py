@@ -5,8 +5,6 @@ possible writers. The text cites all of these, so the drawing has them too. The 
 column in the order of their invocations, and each arrow runs along a lane to its right.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from typing import Final, Literal
 

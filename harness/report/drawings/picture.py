@@ -7,8 +7,6 @@ container is too narrow for the labels, the page shows a second drawing in which
 downwards.
 """
 
-from __future__ import annotations
-
 import math
 from bisect import bisect_right
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence

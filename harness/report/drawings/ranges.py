@@ -3,8 +3,6 @@
 Positions are percentages, so that a chart fits any width and its text keeps its size.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Sequence
 from typing import Final, NamedTuple

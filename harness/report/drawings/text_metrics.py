@@ -4,8 +4,6 @@ The reader's font is unknown. Widths are those of DejaVu Sans, one of the widest
 fonts, so text that fits in it also fits in the others.
 """
 
-from __future__ import annotations
-
 import re
 import unicodedata
 from functools import cache

@@ -1,7 +1,5 @@
 """Words one figure of one row."""
 
-from __future__ import annotations
-
 import math
 from typing import Final, NamedTuple
 

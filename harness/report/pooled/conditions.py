@@ -1,7 +1,5 @@
 """The conditions under which a table's figures hold, derived from the records of its runs."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from statistics import mode

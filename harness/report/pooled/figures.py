@@ -1,7 +1,5 @@
 """The columns of the pooled table, and how each is read from one run."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator
 from enum import StrEnum
 from functools import partial

@@ -1,7 +1,5 @@
 """Arranges the pooled table as sections of text cells, which every output then only renders."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterator, Sequence
 from typing import Final, NamedTuple

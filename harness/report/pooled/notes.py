@@ -1,7 +1,5 @@
 """The sentences under a scenario's rows: its rankings, and the runs that its figures omit."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 from typing import Final

@@ -1,7 +1,5 @@
 """One run of a pooled table, and what it shows about lost writes."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Any, Final, NamedTuple

@@ -1,7 +1,5 @@
 """Counts, medians and the tests that separate a difference between variants from chance."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Mapping, Sequence
 from statistics import median

@@ -1,7 +1,5 @@
 """The schema of comparison.json, which holds the pooled table of a matrix."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Final
 

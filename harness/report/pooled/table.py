@@ -1,7 +1,5 @@
 """Pools the runs of each variant under each scenario, and ranks the variants."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """Creates the parts of a run from its spec: environment, target, workload and fault plan."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, replace

@@ -5,8 +5,6 @@ and not only during its turn in a cycle. Its injections follow each other withou
 their own random stream, so the other faults are the same with and without them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any, Final
 

@@ -1,7 +1,5 @@
 """Determines whether applications have a single endpoint, and whether it can be a host name."""
 
-from __future__ import annotations
-
 from harness.db import Database, MovesSlots
 from harness.environments.protocol import Environment
 from harness.environments.real import RealTimeEnvironment

@@ -1,7 +1,5 @@
 """Converts and validates the arguments that a user gives a fault, and fills in the others."""
 
-from __future__ import annotations
-
 import contextlib
 import random
 import re

@@ -4,8 +4,6 @@ A random victim is often a replica or an auxiliary process, and a run with few f
 pass without having disturbed a primary.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any, Final
 

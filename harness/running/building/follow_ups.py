@@ -5,8 +5,6 @@ users' code and may contact servers, which a report must not do. The changes are
 against the run's own objects before it starts, and those that pass are stored in test.json.
 """
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Collection, Iterator, Mapping
 from pathlib import Path

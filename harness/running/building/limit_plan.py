@@ -9,8 +9,6 @@ A check that the user named may need a failover or a restart of the primary. If 
 would cause neither, one fault is aimed at the primary.
 """
 
-from __future__ import annotations
-
 import contextlib
 import math
 from collections import Counter

@@ -4,8 +4,6 @@ An option is refused only if it is certain that no run of these parts can test i
 case the run starts, and is unknown if it has not tested the option.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any
 

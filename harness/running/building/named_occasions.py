@@ -1,7 +1,5 @@
 """Finds the kinds of event without which the checks that a run's options name are not tested."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from harness.spec import Spec

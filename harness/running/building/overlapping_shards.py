@@ -4,8 +4,6 @@ A bare role means the first shard, while other faults choose their shard at rand
 `move-replica,kill:victim=primary`, the kill would usually miss the replica's new primary.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final
 

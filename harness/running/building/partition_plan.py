@@ -4,8 +4,6 @@ With independent random shapes, some seeds hardly ever partition the primary. Sh
 sampled without replacement, and stratified by the leader that they isolate.
 """
 
-from __future__ import annotations
-
 import itertools
 import random
 from collections.abc import Iterator, Sequence

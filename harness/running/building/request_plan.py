@@ -1,7 +1,5 @@
 """Plans requested failovers, whose number does not depend on the time limit."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any, Final
 

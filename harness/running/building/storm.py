@@ -15,8 +15,6 @@ A storm is a plan of ordinary faults, not one fault with a seed, so that it can 
 minimized.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Sequence
 from typing import Any, Final

@@ -6,8 +6,6 @@ The answer is no in case of doubt, because a longer fault would then blame the d
 harness's timing.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from typing import Any
 

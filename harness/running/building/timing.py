@@ -1,7 +1,5 @@
 """The random waits of generated fault plans."""
 
-from __future__ import annotations
-
 import random
 
 MIN_INTERVAL_MS = 10

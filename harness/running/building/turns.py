@@ -5,8 +5,6 @@ makes the run inconclusive. The rules here cover the conflicts that are known be
 `running.execution.overtime` repeats a fault that was skipped for any other reason.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Sequence
 from itertools import permutations

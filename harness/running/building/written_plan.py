@@ -4,8 +4,6 @@ In a generated plan, a role stands for any process that fits the state of the ru
 plan, `helper 2` means the second auxiliary process, just as if the plan had its name.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from typing import Any, Final

@@ -7,8 +7,6 @@ those for different shards stay apart. The stored plan names the shards that wer
 that is given a plan takes it literally.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import random
 from collections import Counter, deque

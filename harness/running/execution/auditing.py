@@ -1,7 +1,5 @@
 """The last phases of a run: compare the nodes, audit the log, find crashes, and reload files."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from msgspec.structs import replace

@@ -4,8 +4,6 @@ Such an error is no reply of the database. It may occur for exactly the replies 
 violation, so a run with one cannot be valid.
 """
 
-from __future__ import annotations
-
 import asyncio
 import dis
 import struct

@@ -9,8 +9,6 @@ A single shared generator would limit the rate, however many processes there are
 forked because a running target cannot be serialized.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import gc

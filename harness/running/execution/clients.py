@@ -4,8 +4,6 @@ A sticky worker stays with a primary until that primary fails; the others follow
 With `--clients any`, each worker stays on one node instead.
 """
 
-from __future__ import annotations
-
 import asyncio
 import math
 from collections.abc import Callable, Sequence

@@ -1,7 +1,5 @@
 """Leaves out of a run whatever needs a command that its servers lack."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import replace
 from typing import Protocol

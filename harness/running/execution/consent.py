@@ -4,8 +4,6 @@
 or started with the user's own command. Until it has decided, it only reads.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

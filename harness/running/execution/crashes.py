@@ -1,7 +1,5 @@
 """Turns the exits and logs of a run's processes into events of its history."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 
 from msgspec.structs import replace

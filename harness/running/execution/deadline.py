@@ -1,7 +1,5 @@
 """A timeout for code that runs once per operation, where `asyncio.timeout` is too slow."""
 
-from __future__ import annotations
-
 import asyncio
 
 

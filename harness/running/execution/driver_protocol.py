@@ -1,7 +1,5 @@
 """The harness's side of the line protocol of drivers; see docs/reference/driver-protocol.md."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import re

@@ -5,8 +5,6 @@ would need less memory, but it would have to be concurrent, and its crash would 
 in flight indeterminate.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import itertools

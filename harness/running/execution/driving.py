@@ -1,7 +1,5 @@
 """The phases in which clients run: the main phase with faults, and the final reads."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from functools import partial

@@ -3,8 +3,6 @@
 This is the evidence of existing data for a database that cannot count its keys.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import re

@@ -4,8 +4,6 @@ Only the user's command knows which shard a requested failover affects, and a pr
 requests. Every shard must therefore receive writes at all times.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from typing import Final
 

@@ -5,8 +5,6 @@ over would then pass, and `--gate fails-over` would be unknown for a healthy one
 use only the user's kinds of fault and their fixed arguments.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterator
 from itertools import pairwise

@@ -1,7 +1,5 @@
 """Records the intervals in which a primary was down, and whether it could have been replaced."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import Callable, Collection, Set

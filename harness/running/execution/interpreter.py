@@ -6,8 +6,6 @@ worker that completes an operation calls the generator directly, without a sched
 stream `workers` chooses the next free worker, and that worker's own stream generates its operation.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import random

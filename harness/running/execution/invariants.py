@@ -8,8 +8,6 @@ The run's task is cancelled in the manner of `asyncio.timeout`. A task that poll
 change the order of events in every simulated run.
 """
 
-from __future__ import annotations
-
 import asyncio
 import re
 from collections.abc import Callable, Iterator, Mapping

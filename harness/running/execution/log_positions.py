@@ -1,7 +1,5 @@
 """Counts the lines of each log when a fault begins, so that a story can quote what followed."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Callable, Iterable
 from pathlib import Path

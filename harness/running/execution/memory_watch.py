@@ -4,8 +4,6 @@ A full server evicts keys, or rejects the writes of its other clients. The run t
 a reserve is still free, which covers what the clients can write before the next poll stops them.
 """
 
-from __future__ import annotations
-
 import asyncio
 from functools import cached_property
 from typing import Final

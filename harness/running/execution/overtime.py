@@ -12,8 +12,6 @@ By default, only a named kind of fault without any effect extends a run, by a fe
 --overtime, the run also continues for --require-fault and for too few successful operations.
 """
 
-from __future__ import annotations
-
 import itertools
 import math
 from collections import Counter

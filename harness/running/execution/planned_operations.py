@@ -3,8 +3,6 @@
 Each operation has its own time, so removing one does not shift the others.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 

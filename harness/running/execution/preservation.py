@@ -1,7 +1,5 @@
 """Fits a run's advice to an existing deployment, and records what the run changed there."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """Tracks the primaries, the roles that nodes report, and replica lag during a run."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Iterator, Mapping
 

@@ -1,7 +1,5 @@
 """Lets the probes inspect a healthy database just before a fault changes its state."""
 
-from __future__ import annotations
-
 from harness.db import Probes
 from harness.history.operations import Op
 from harness.nemesis.nemesis import Nemesis

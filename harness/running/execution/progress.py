@@ -1,7 +1,5 @@
 """The progress line of a run: time left, operations per second, and the faults so far."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Sequence
 

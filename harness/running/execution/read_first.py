@@ -5,8 +5,6 @@ must not serve reads before then. Under a mixed workload, the first write closes
 milliseconds, and would hide a leader that does not wait.
 """
 
-from __future__ import annotations
-
 from typing import Any, Final
 
 import msgspec

@@ -1,7 +1,5 @@
 """Builds test.json, the record of a run's configuration and of the servers that it found."""
 
-from __future__ import annotations
-
 import time
 from datetime import UTC, datetime
 

@@ -1,7 +1,5 @@
 """Measures for how long a requested failover leaves a shard without all its replicas."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from typing import Final, Protocol, runtime_checkable

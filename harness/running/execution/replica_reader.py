@@ -4,8 +4,6 @@ The reader has its own connections and random streams, so it takes no turn from 
 changes none of their random choices.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import AsyncIterator, Iterator, Sequence

@@ -1,7 +1,5 @@
 """Executes a fault plan that has requested failovers, at the provider's pace."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Final
 

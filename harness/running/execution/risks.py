@@ -3,8 +3,6 @@
 Whatever does not declare itself harmless is a risk. `consent.py` asks the user about the risks.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from harness.environments.pods import ManagesPods

@@ -1,7 +1,5 @@
 """Runs the phases of a run, and stops everything that they started, however the run ends."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Sequence
 

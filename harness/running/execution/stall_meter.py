@@ -1,7 +1,5 @@
 """Measures the harness's own scheduling delay, which is not the database's fault."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Iterator
 from typing import Final

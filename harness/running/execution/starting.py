@@ -1,7 +1,5 @@
 """The phases before the clients start (start, prepare, connect), and their cleanup."""
 
-from __future__ import annotations
-
 import contextlib
 import re
 import shutil

@@ -1,7 +1,5 @@
 """Finds the workloads and faults that a server cannot run, so that a hunt avoids them."""
 
-from __future__ import annotations
-
 import contextlib
 import tempfile
 from collections.abc import Callable, Collection, Sequence

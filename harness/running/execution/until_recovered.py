@@ -3,8 +3,6 @@
 An outage that is open when the clients stop has no upper bound, so it passes no limit.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Final

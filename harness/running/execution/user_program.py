@@ -5,8 +5,6 @@ start workers. No shell is involved, so arguments mean the same wherever the com
 program inherits the user's working directory.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

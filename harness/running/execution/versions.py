@@ -1,7 +1,5 @@
 """Versions of everything that determines a run: Python, libraries, the code itself."""
 
-from __future__ import annotations
-
 import contextlib
 import functools
 import hashlib

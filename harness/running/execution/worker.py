@@ -6,8 +6,6 @@ is sent is `fail`, and an error afterwards is `info`, unless the operation only 
 is definite. A programming error in the client is never definite. No operation is retried.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import copy

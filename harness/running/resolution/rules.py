@@ -5,8 +5,6 @@ part, because existing servers determine their nodes and features. `Spec` valida
 on no part.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Sequence
 from pathlib import Path
 

@@ -5,8 +5,6 @@ network delays, the speed of the servers, the number of client hosts and the sha
 every seed is a different test. The faults are generated later, see `plan`.
 """
 
-from __future__ import annotations
-
 import msgspec
 
 from harness.environments import zones

@@ -4,8 +4,6 @@ Only one of them runs at a time, and waking a process on another CPU costs more 
 Runs in parallel must not stay on the same CPU, so the choice is regularly left to the kernel again.
 """
 
-from __future__ import annotations
-
 import contextlib
 import ctypes
 import os

@@ -1,7 +1,5 @@
 """Connects one socket of a real server to a connection of the simulated network."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 from collections.abc import Callable

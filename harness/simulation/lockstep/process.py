@@ -1,7 +1,5 @@
 """A real process that has the lockstep library preloaded. Every wait for it has a deadline."""
 
-from __future__ import annotations
-
 import contextlib
 import functools
 import hashlib

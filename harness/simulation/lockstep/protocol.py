@@ -1,7 +1,5 @@
 """The messages between a server and its driver. harness/native/lockstep/protocol.h defines them."""
 
-from __future__ import annotations
-
 import struct
 from enum import IntEnum
 from ipaddress import IPv4Address

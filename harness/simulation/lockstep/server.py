@@ -4,8 +4,6 @@ Each of the program's callbacks gives the process one turn, and performs the soc
 returns. Pauses, kills, clocks and the network therefore work as they do for a Python model.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from typing import Final, Protocol

@@ -11,8 +11,6 @@ Since Redis 7.4 and Valkey 8.0, BITCOUNT and BITPOS validate their arguments bef
 key, which is why some checks appear twice.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 from typing import Any, Final, NamedTuple

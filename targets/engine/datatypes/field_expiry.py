@@ -7,8 +7,6 @@ The commands are propagated unchanged. That is enough for a checker's model; a l
 would need absolute expiry times instead.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from typing import Any, Final, NamedTuple
 

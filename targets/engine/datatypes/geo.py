@@ -5,8 +5,6 @@ visible effects. Without ASC or DESC, results are in score order here and in box
 a search radius close to the earth's radius finds every member here, but not in Redis.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 from itertools import chain

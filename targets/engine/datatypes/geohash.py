@@ -6,8 +6,6 @@ a decoded position can be off by some decimetres. Latitudes range to about 85 de
 Mercator projection; `to_base32` returns the standard geohash, whose latitudes range to 90.
 """
 
-from __future__ import annotations
-
 import math
 from typing import Final
 

@@ -9,8 +9,6 @@ Plain registers would give the same counts, but GET, STRLEN and DUMP expose the 
 split and merged exactly as in Redis, and the encoding becomes dense at the same element.
 """
 
-from __future__ import annotations
-
 import math
 import re
 from bisect import bisect_right

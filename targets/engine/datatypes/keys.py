@@ -5,8 +5,6 @@ read-only command can propagate a DEL. Commands that read the whole keyspace set
 because their replies depend on keys that they do not name.
 """
 
-from __future__ import annotations
-
 import copy
 from typing import Any
 

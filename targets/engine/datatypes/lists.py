@@ -10,8 +10,6 @@ Blocking commands are propagated as their non-blocking equivalents, since replic
 The helpers shared with the blocking sorted set commands are also in this module.
 """
 
-from __future__ import annotations
-
 import math
 from collections import deque
 from collections.abc import Callable, Iterator, Sequence

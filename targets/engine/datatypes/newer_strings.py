@@ -1,7 +1,5 @@
 """String commands added in Valkey 9 and Redis 8: DELIFEQ, DELEX, INCREX and MSETEX."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any
 

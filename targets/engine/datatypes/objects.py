@@ -1,7 +1,5 @@
 """OBJECT and MEMORY: encodings and sizes of values."""
 
-from __future__ import annotations
-
 import sys
 from itertools import islice
 from typing import Any

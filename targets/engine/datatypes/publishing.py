@@ -1,7 +1,5 @@
 """PUBLISH and SPUBLISH, which are replicated so that they reach other nodes' subscribers."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from harness.redis.resp import Command

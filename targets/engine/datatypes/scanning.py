@@ -7,8 +7,6 @@ name whenever an earlier one is deleted.
 The first scan of the keys, or of a large collection, builds a sorted index that writes maintain.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections.abc import Sequence
 from typing import Any, NamedTuple

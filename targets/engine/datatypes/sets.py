@@ -1,7 +1,5 @@
 """Commands on sets."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Sequence
 from itertools import islice
 from typing import Any

@@ -1,7 +1,5 @@
 """Unions, intersections and differences of sorted sets."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any, NamedTuple

@@ -9,8 +9,6 @@ although ZADD rejects it as a score. And invalid bounds are an error even if the
 they are parsed before the key is looked up.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Iterable, Sequence
 from typing import Any, NamedTuple

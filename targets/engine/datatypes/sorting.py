@@ -1,7 +1,5 @@
 """SORT and SORT_RO."""
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Sequence
 from functools import cmp_to_key

@@ -9,8 +9,6 @@ only at the ends of the stream, and nil in between. Redis and Valkey versions di
 they can still compute, hence the conditions on `version`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from itertools import islice
 from typing import Any, NamedTuple

@@ -1,7 +1,5 @@
 """XINFO: the state of streams, groups and consumers."""
 
-from __future__ import annotations
-
 from itertools import islice
 from typing import Any
 

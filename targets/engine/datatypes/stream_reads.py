@@ -1,7 +1,5 @@
 """XREAD and XREADGROUP."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any, NamedTuple
 

@@ -3,8 +3,6 @@
 A group references an entry if the entry is pending in it, or if the group has not yet read it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any, Final
 

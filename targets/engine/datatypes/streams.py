@@ -9,8 +9,6 @@ Replicated commands contain the generated id and the exact trimming bound, becau
 them at another time and may have different node boundaries.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Sequence
 from typing import Any, NamedTuple

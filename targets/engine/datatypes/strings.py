@@ -10,8 +10,6 @@ mantissa. As in Redis, it is propagated as a SET of the result, because other ma
 differently.
 """
 
-from __future__ import annotations
-
 from fractions import Fraction
 from typing import Any, NamedTuple
 

@@ -1,7 +1,5 @@
 """The replies to COMMAND INFO and COMMAND DOCS for the commands of a table."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Replies of COMMAND DOCS, COMMAND INFO and HELP, built from the synopses in `syntax.py`."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from functools import cache

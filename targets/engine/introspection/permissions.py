@@ -3,8 +3,6 @@
 Both match COMMAND INFO and COMMAND GETKEYSANDFLAGS of Redis 7.0; tests compare them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any, Final
 

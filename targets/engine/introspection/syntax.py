@@ -6,8 +6,6 @@ token before an argument belongs to it. `[…]` is optional, `a | b` is a choice
 more.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 GROUPS: Final = {

@@ -3,8 +3,6 @@
 The rules are those of https://redis.io/docs/latest/develop/programmability/lua-api/.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable
 from typing import Any

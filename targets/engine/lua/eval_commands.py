@@ -1,7 +1,5 @@
 """EVAL, EVALSHA, their read-only variants, and SCRIPT."""
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Collection, Sequence
 from typing import Any

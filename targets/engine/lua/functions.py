@@ -9,8 +9,6 @@ interpreter, with the same work limit on every node. Code from a client also has
 memory limit far below a replica's.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Mapping
 from typing import Any, Final

@@ -12,8 +12,6 @@ milliseconds. A paused script holds on to its interpreter: two runs on one Lua s
 finish in reverse order.
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager

@@ -8,8 +8,6 @@ output with `SizeLimiter`. The size of the input is no guide: `t = 1` followed b
 {t, t}` is thirty small tables, but a billion values in JSON.
 """
 
-from __future__ import annotations
-
 import hashlib
 import json
 import math

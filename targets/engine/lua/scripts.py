@@ -6,8 +6,6 @@ server decides when to stop it. It also pauses before a call that processes a la
 the server can extend its lease. Random numbers come from the generator in the command's `Context`.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Collection, Sequence
 from typing import Any, Final, NamedTuple

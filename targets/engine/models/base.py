@@ -1,7 +1,5 @@
 """The base class and helpers shared by the models of generated and recorded commands."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Hashable, Iterable, Sequence
 from functools import lru_cache

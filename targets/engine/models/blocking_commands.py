@@ -6,8 +6,6 @@ differ in which key they choose. The command then has the same effect as the sam
 key alone.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Final

@@ -1,7 +1,5 @@
 """The model of a server without its known bugs, for comparing replies one command at a time."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from harness.redis.known_bugs import KNOWN_BUGS

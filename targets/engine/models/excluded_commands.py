@@ -3,8 +3,6 @@
 Their replies depend on the server's machine, on randomness or on a known bug.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from functools import cache
 from typing import Any, Final

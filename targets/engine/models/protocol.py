@@ -3,8 +3,6 @@
 Examples are the checks of expiry and stream commands.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from typing import Any, Final, NamedTuple, Protocol
 

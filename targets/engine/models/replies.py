@@ -4,8 +4,6 @@ Anything removed here is never checked, so only details that vary between correc
 removed: set order, error messages, locale, and counters that a restart resets.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from typing import Any, Final

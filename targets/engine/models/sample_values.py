@@ -1,7 +1,5 @@
 """Sample values of every data type, used to find the kinds of reply that a command can have."""
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Iterator, Sequence
 from typing import Final

@@ -14,8 +14,6 @@ To avoid false positives, the model allows for nondeterminism:
 - Commands that depend on more than the data and the time are not generated (`can_check`).
 """
 
-from __future__ import annotations
-
 import random
 import re
 from collections.abc import Callable, Container, Hashable, Iterable, Iterator, Sequence

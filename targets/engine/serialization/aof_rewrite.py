@@ -1,7 +1,5 @@
 """Commands that rebuild a state, like an AOF rewrite to a rewritten append-only file."""
 
-from __future__ import annotations
-
 from collections import deque
 
 from harness.redis.resp import Command, number_text

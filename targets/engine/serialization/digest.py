@@ -1,7 +1,5 @@
 """Computes a digest of an engine's data, for comparing replicas."""
 
-from __future__ import annotations
-
 import hashlib
 from collections import deque
 from collections.abc import Hashable, Iterator

@@ -1,7 +1,5 @@
 """DUMP and RESTORE."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from harness.redis.resp import OK, BadSyntax, Command, ConflictingOptions, Error

@@ -4,8 +4,6 @@ Layout: total bytes (4), number of elements (2), the elements, 0xFF. Each elemen
 length, so that a listpack can be read backwards.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 Element = bytes | int

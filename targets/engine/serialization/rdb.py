@@ -8,8 +8,6 @@ Input may come from a client through RESTORE, so every length and count is check
 remaining bytes before anything of that size is allocated.
 """
 
-from __future__ import annotations
-
 import math
 import struct
 from collections import deque

@@ -1,7 +1,5 @@
 """Reads and writes an engine's whole state as a Redis-compatible RDB file."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from typing import Final
 

@@ -4,8 +4,6 @@ Nodes may still be applying the last entries, and keys expire, so the auditor po
 digests agree. Only if they never agree does it read keys to find the differences.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import partial

@@ -1,7 +1,5 @@
 """Reads the replicas of a log incrementally, before entries are trimmed."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Sequence
 

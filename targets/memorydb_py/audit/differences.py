@@ -6,8 +6,6 @@ is also how it migrates between shards. Digests of parts of the keyspace would t
 but nodes would need a command for them, and a run that has found a violation can afford the time.
 """
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import json

@@ -1,7 +1,5 @@
 """Replays a log to obtain its writes, its final data, and digests of slot migrations."""
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Container, Mapping, Sequence
 from dataclasses import dataclass, field

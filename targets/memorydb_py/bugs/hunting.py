@@ -1,7 +1,5 @@
 """The scenarios with which `harness hunt` and `selftest` fuzz the reference MemoryDB."""
 
-from __future__ import annotations
-
 from functools import partial
 
 from harness.hunting import Hunting, HuntScenario, TimeScale, UnsimulatedCode, interleaved

@@ -1,7 +1,5 @@
 """Deliberate bugs of the transaction log."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Sequence
 from typing import Any

@@ -4,8 +4,6 @@ Each bug changes what Python passes to the C++ code. Commands on the Python path
 client that pipelines ROLE before every command never meets these bugs.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any
 

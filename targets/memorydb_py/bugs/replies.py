@@ -1,7 +1,5 @@
 """Deliberate bugs in how replies wait for the log to commit."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Deliberate bugs in leases, elections, and the entries that a primary appends."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterable, Sequence
 

@@ -1,7 +1,5 @@
 """Deliberate bugs in slot migration."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterable, Sequence
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """Deliberate bugs of replicas and snapshots."""
 
-from __future__ import annotations
-
 from targets.bugs import Bugs, Hit, OriginalMethod
 from targets.engine.python import PythonEngine
 from targets.memorydb_py.entries import running_checksum

@@ -1,7 +1,5 @@
 """The client through which a node uses the transaction log. Its parts are in `session/`."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 from collections.abc import Callable, Collection, Mapping, Sequence

@@ -21,8 +21,6 @@ with `--create`, if `meta` is damaged or belongs to another program, if format 1
 `meta`, or if it finds format 1 but does not host the shard `s1`.
 """
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Sequence
 from typing import Final

@@ -1,7 +1,5 @@
 """Administrative access to an AZ: query its membership, read its entries, create a log."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import hashlib

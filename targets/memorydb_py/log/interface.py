@@ -1,7 +1,5 @@
 """The interface of the transaction log, as used by nodes, the snapshotter and the audit."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Collection, Mapping, Sequence
 from typing import NamedTuple, Protocol, runtime_checkable

@@ -1,7 +1,5 @@
 """The messages between AZs, and between nodes and AZs."""
 
-from __future__ import annotations
-
 import msgspec
 
 from targets.memorydb_py.log.interface import FIRST_SHARD, NodeInfo

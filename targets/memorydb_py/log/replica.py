@@ -3,8 +3,6 @@
 See docs/design/transaction-log.md for how it extends Raft to tolerate wiped disks.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Sequence
 

@@ -1,7 +1,5 @@
 """A per-log view of the host, so that several logs can share a process and a directory."""
 
-from __future__ import annotations
-
 from collections.abc import Coroutine
 from typing import Any
 

@@ -6,8 +6,6 @@ If the log of a new shard cannot be created, the AZ logs the error, keeps servin
 and tries again on the next request.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import Callable, Iterator, Sequence

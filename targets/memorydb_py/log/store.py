@@ -28,8 +28,6 @@ immediately. Truncating, trimming, installing a base and syncing run one at a ti
 and disk agree. A trimmed segment that cannot be removed stays until the next trim or start.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Sequence
 

@@ -4,8 +4,6 @@ A connection starts with mutual challenge-response authentication by the log's s
 connecting side sends its proof first, bound to the name of the process that it means to reach.
 """
 
-from __future__ import annotations
-
 import asyncio
 import hashlib
 import hmac

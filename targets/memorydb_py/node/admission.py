@@ -8,8 +8,6 @@ The lease is checked when requests are handled. A process that was paused finds 
 buffers, and would otherwise reply with data that its successor has since changed.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Mapping, Sequence
 from dataclasses import replace

@@ -17,8 +17,6 @@ On the native fast path, executing a write costs far less than its batch. The de
 at fewer clients, and the batch waits for all of them unless they are very many.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from collections.abc import Awaitable, Callable, Collection, Sequence

@@ -5,8 +5,6 @@ the order in which they blocked. WAIT returns when enough replicas have applied 
 write.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Iterable, Mapping
 from typing import Any, Protocol

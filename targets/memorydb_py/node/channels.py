@@ -8,8 +8,6 @@ or is disconnected if a snapshot skips them. The same holds on a node that has j
 demoted primary that keeps its data disconnects its subscribers if writes in flight commit later.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 
 from harness.redis.globs import matches_glob

@@ -11,8 +11,6 @@ invalidation. A node that hangs or is partitioned cannot send one; as with Redis
 detect that with PING.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Hashable, Iterable, Mapping
 from typing import Protocol
 

@@ -6,8 +6,6 @@ Each slot carries a count of its migrations. If several shards announce a slot, 
 wins. Going by arrival time would let a former owner take a slot back.
 """
 
-from __future__ import annotations
-
 import asyncio
 from bisect import bisect_right
 from collections.abc import Collection, Sequence

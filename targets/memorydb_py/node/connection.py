@@ -1,7 +1,5 @@
 """A client's connection, with the state that CLIENT, HELLO and SUBSCRIBE set."""
 
-from __future__ import annotations
-
 import asyncio
 from dataclasses import dataclass
 from typing import Any

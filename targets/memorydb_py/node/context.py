@@ -1,7 +1,5 @@
 """The environment of a node: addresses, the object store, resource usage."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 

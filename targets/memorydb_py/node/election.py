@@ -11,8 +11,6 @@ jitter, both append a leadership entry after entry 41. The log commits n2's as e
 n3's. Any late append by n1 is refused too.
 """
 
-from __future__ import annotations
-
 import asyncio
 from typing import NamedTuple
 

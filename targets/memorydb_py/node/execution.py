@@ -9,8 +9,6 @@ write that unblocked it. A read that finds a key expired waits for the resulting
 another node could still return the key if that DEL were lost.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from typing import Any, Protocol
 

@@ -6,8 +6,6 @@ per key would flood the log, and one entry for all would stall clients and lease
 therefore deleted in entries of bounded size, within a time budget per cycle.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Mapping
 from typing import Protocol

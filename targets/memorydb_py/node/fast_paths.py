@@ -7,8 +7,6 @@ holds the reply. Simulated nodes do not use that code, so tests compare the two 
 processes.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Sequence
 from copy import copy

@@ -9,8 +9,6 @@ executed, and serves nothing until it has found all of them in the log. If one i
 rebuilds. docs/design/memorydb-rules.md has the safety argument.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Coroutine
 from typing import Any, NamedTuple, Protocol

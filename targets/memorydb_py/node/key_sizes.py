@@ -1,7 +1,5 @@
 """Estimates the size of a key, because work on a big key blocks the event loop."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from harness.redis.resp import Command, Error

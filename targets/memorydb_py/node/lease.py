@@ -15,8 +15,6 @@ elements plus one second, up to 31 s. Renewals are short again 300 ms after the 
 are the defaults of `Thresholds`. Nodes with `engine-version` 1 never request a long lease.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from collections.abc import Awaitable, Callable

@@ -4,8 +4,6 @@ As in Redis, durations cover execution only, not the time that a reply waits for
 also shows a command when it executes, so it can show a write that a failover then loses.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Sequence
 from typing import Any, NamedTuple

@@ -5,8 +5,6 @@ A request passes through `admission`, which rejects commands that this node may 
 docstring explains why.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from collections.abc import Callable, Hashable, Mapping

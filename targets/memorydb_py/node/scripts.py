@@ -19,8 +19,6 @@ A slot migration waits while a script is paused (`wait_until_finished`), because
 copy partial writes, or move a slot that the script is using.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Mapping
 from copy import copy

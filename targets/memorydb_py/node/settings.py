@@ -1,7 +1,5 @@
 """The options of a node: defaults, parsing and validation."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Mapping
 from dataclasses import dataclass, fields, replace

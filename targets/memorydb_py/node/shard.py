@@ -7,8 +7,6 @@ replica's side of the log and `appends` the primary's. docs/design/memorydb-rule
 rules.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Mapping, Sequence
 from typing import Literal, Protocol

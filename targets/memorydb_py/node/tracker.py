@@ -21,8 +21,6 @@ write and `commit` for each batch that the log acknowledges. `execution.py` pass
 connection together with the position that the reply must wait for.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Collection, Iterable
 

@@ -1,7 +1,5 @@
 """WATCH and EXEC. A transaction is one log entry, so it commits atomically."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import Any, Protocol
 

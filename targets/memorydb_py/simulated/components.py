@@ -1,7 +1,5 @@
 """The parts of a simulation's processes: nodes, log replicas and snapshotters."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import NamedTuple
 

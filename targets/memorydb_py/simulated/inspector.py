@@ -1,7 +1,5 @@
 """Connects the processes of a simulation to the observers and the legal actions."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 
 from harness.db import LegalAction

@@ -4,8 +4,6 @@ Each action happens in ordinary operation too, but only after a timeout, a thres
 operator's command, and so rarely at the moment when it matters.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from functools import partial
 

@@ -4,8 +4,6 @@ The properties are those of figure 3.2 in Ongaro's dissertation. Whether a recor
 from the simulated disk, because an AZ's own opinion is what a bug would falsify.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 

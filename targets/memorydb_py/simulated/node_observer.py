@@ -5,8 +5,6 @@ sampled at each change of role, and at growing intervals in between, because a l
 rebuild may erase the evidence of a wrong state.
 """
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Callable, Mapping, Sequence
 

@@ -5,8 +5,6 @@ therefore collected, and compared in the order of their positions. A violation h
 sample.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, replace
 

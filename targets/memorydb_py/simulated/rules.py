@@ -3,8 +3,6 @@
 docs/design/memorydb-rules.md derives the rules.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable
 from enum import StrEnum

@@ -7,8 +7,6 @@ show up in SCAN, expire, and be hard to remove after an abort. docs/design/slot-
 protocol.
 """
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """The hash slots that a shard owns according to its log."""
 
-from __future__ import annotations
-
 import itertools
 from bisect import bisect_left, bisect_right
 from collections.abc import Iterable, Iterator, Sequence

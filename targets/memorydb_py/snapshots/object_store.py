@@ -1,7 +1,5 @@
 """An object store of named, write-once objects: its interface, backends and server."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import hashlib

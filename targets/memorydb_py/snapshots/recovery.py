@@ -5,8 +5,6 @@ But if the only intact snapshots were written by a later release, the process ex
 would look as if there had been no data.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Container
 from typing import Protocol

@@ -1,7 +1,5 @@
 """The log line with which a node reports a completed recovery, and its parser."""
 
-from __future__ import annotations
-
 import re
 from typing import Final
 

@@ -9,8 +9,6 @@ continuously, so it pauses after each snapshot, in proportion to the snapshot's 
 the user has set applies without a pause.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Sequence
 

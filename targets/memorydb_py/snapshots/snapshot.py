@@ -9,8 +9,6 @@ can read. Format 1 (release 0.1) lacks the shard's slots, because a shard then o
 Snapshots of release 0.2 lack the format number.
 """
 
-from __future__ import annotations
-
 import asyncio
 import hashlib
 from collections.abc import Callable, Sequence

@@ -9,8 +9,6 @@ snapshot 2000, replays entries 2001 to 3000 and stores snapshot 3000. It then tr
 2000 and deletes snapshot 1000, so that snapshot 2000 remains as a fallback.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """Observes which replicas of a cluster stand for election."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from typing import Final
 

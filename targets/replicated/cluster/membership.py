@@ -1,7 +1,5 @@
 """Creates a cluster, and adds, removes and moves its nodes."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import Callable

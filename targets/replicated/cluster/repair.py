@@ -6,8 +6,6 @@ time to find an owner. Every repair is reported and makes the property `slots` i
 would otherwise hide a bug.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence

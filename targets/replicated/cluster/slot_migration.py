@@ -9,8 +9,6 @@ Before the first and the last step, each primary must see the other as serving: 
 assigned to a partitioned primary, which is soon replaced, ends up without an owner.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any

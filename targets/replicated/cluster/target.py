@@ -8,8 +8,6 @@ The harness creates the cluster, and acts as its operator where one is needed.
   `ClusterMembership.demote_empty_primaries` for the consequence.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import Collection, Mapping, Sequence

@@ -4,8 +4,6 @@ Each node's reply is trusted only for its own entry, because a partitioned node 
 information about the others. If several nodes claim a slot, the node with the newest epoch wins.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace

@@ -4,8 +4,6 @@ Each needs a rare moment or a command that the run may never produce, so a valid
 it out. docs/findings/track-record.md has the evidence for the ranges.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Mapping
 from typing import Final, NamedTuple
 

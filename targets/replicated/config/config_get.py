@@ -5,8 +5,6 @@ and `bind`, so these identify the output. Errors quote nothing from the file but
 because any line of a damaged file may be a password.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Sequence
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """Decides which directives a server may receive. Anything doubtful is refused."""
 
-from __future__ import annotations
-
 import re
 from dataclasses import replace
 

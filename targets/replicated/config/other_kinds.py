@@ -1,7 +1,5 @@
 """Recognizes correct files of other kinds, which a parser would blame for their syntax."""
 
-from __future__ import annotations
-
 import re
 from typing import Final, NamedTuple
 

@@ -4,8 +4,6 @@ A flag on the command line often overrides a login. Such findings are therefore 
 the files of servers and Sentinels are both known.
 """
 
-from __future__ import annotations
-
 import hashlib
 import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence

@@ -4,8 +4,6 @@ A flag may override a line of a plain file, and its host may have any directory.
 states the flags and the image, so the same line can prove there that the server does not start.
 """
 
-from __future__ import annotations
-
 import ipaddress
 import posixpath
 import re

@@ -1,7 +1,5 @@
 """Tries directives on a server binary, to learn which of them that build accepts."""
 
-from __future__ import annotations
-
 import re
 import subprocess
 import tempfile

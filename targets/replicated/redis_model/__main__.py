@@ -1,7 +1,5 @@
 """Run one node of the Python model of Redis (target redis-model) as a real process."""
 
-from __future__ import annotations
-
 import argparse
 from pathlib import Path
 

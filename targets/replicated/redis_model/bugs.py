@@ -1,7 +1,5 @@
 """Deliberate bugs of the Redis model (`--bug NAME`). `targets.bugs` patches them in."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any
 

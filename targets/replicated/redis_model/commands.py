@@ -1,7 +1,5 @@
 """The commands that a node handles outside the engine: transactions, replication, INFO, CLIENT."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from harness.points import sometimes

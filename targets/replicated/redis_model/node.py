@@ -1,7 +1,5 @@
 """A node of the model: its role, and how it handles commands before and after execution."""
 
-from __future__ import annotations
-
 import asyncio
 import heapq
 from collections import deque

@@ -1,7 +1,5 @@
 """The append-only file: writes in execution order, synced according to `appendfsync`."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import Callable, Iterator

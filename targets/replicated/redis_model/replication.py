@@ -14,8 +14,6 @@ at offset 90 of A, continues from the backlog. The old primary, at offset 120 of
 B lacks, and receives a full resynchronization.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import traceback

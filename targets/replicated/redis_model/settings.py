@@ -1,7 +1,5 @@
 """Options of the model, named as in redis.conf."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass

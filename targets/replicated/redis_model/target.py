@@ -1,7 +1,5 @@
 """The Redis model as a target, whose nodes run in the simulation or as real processes."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Mapping, Sequence
 

@@ -1,7 +1,5 @@
 """Pairs for the checks that need real servers in real time, or a user's program."""
 
-from __future__ import annotations
-
 import shlex
 import sys
 from pathlib import Path

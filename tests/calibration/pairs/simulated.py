@@ -1,7 +1,5 @@
 """Pairs that run in the simulator, on `memorydb` unless they name another target."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import defaultdict
 from dataclasses import replace

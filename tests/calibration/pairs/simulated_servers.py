@@ -1,7 +1,5 @@
 """Pairs for the checks that need Redis or Valkey, but neither real time nor a user's program."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from harness.plugins.fuzzers.blocking.wakeup import WakeupExecutor

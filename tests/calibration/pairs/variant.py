@@ -1,7 +1,5 @@
 """The decorator that declares a pair, and the argument that a pair's function receives."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path

@@ -1,7 +1,5 @@
 """A baseline accepts one bug at a time, and the summary of a hunt begins with what is new."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from unittest.mock import MagicMock, Mock
 

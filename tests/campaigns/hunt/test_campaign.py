@@ -3,8 +3,6 @@
 It also loses no results.
 """
 
-from __future__ import annotations
-
 import json
 from concurrent.futures import BrokenExecutor
 from pathlib import Path

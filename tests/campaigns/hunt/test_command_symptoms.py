@@ -1,7 +1,5 @@
 """Each bug in a command matches its own failure, and no similar one."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

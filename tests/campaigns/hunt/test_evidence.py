@@ -1,7 +1,5 @@
 """A hunt of real servers keeps its evidence, limits minimization, and reports its gaps."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 

@@ -3,8 +3,6 @@
 The repeats are scripted. test_lookalike_servers.py has real ones.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 from unittest.mock import Mock
 

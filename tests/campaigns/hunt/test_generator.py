@@ -1,7 +1,5 @@
 """A hunt generates every workload and every supported fault, and only valid specifications."""
 
-from __future__ import annotations
-
 import functools
 from collections import Counter
 from pathlib import Path

@@ -3,8 +3,6 @@
 Each server is a copy of a released binary in which one imported function does nothing.
 """
 
-from __future__ import annotations
-
 import shlex
 import struct
 from pathlib import Path

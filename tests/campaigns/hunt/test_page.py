@@ -1,7 +1,5 @@
 """The HTML page of a hunt (a fuzzing campaign): its counts, its links and its commands."""
 
-from __future__ import annotations
-
 import re
 import shlex
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Hunts of real servers in the simulator: their search space, their replays and their outputs."""
 
-from __future__ import annotations
-
 import gc
 import json
 import subprocess

@@ -3,8 +3,6 @@
 The logs are shortened from real runs. test_command_symptoms.py covers the bugs in commands.
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 import pytest

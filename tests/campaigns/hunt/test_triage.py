@@ -1,7 +1,5 @@
 """A hunt reports each bug once, and learns from refusals and minimized failures."""
 
-from __future__ import annotations
-
 import pickle
 import random
 from pathlib import Path

@@ -1,7 +1,5 @@
 """A hunt passes only if at least half of its runs are conclusive."""
 
-from __future__ import annotations
-
 from collections import Counter
 from pathlib import Path
 

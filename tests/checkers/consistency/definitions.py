@@ -1,7 +1,5 @@
 """A brute-force oracle for consistency models, which tries every order of a few operations."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from itertools import chain, combinations
 from typing import Any, Final, NamedTuple

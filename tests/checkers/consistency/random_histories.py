@@ -1,7 +1,5 @@
 """Generates small histories from replicas that lag, lose or merge writes, or reply incorrectly."""
 
-from __future__ import annotations
-
 import random
 from typing import Any, Final
 

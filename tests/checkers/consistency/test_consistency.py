@@ -1,7 +1,5 @@
 """The consistency checkers, compared with a brute-force oracle and tested on known violations."""
 
-from __future__ import annotations
-
 import random
 from collections import Counter
 

@@ -1,7 +1,5 @@
 """Examples of eventually consistent sets and counters, in the checker and on the command line."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Random histories of sets and counters, compared with brute force and with linearizability."""
 
-from __future__ import annotations
-
 from collections import Counter
 from itertools import chain, combinations, pairwise
 from random import Random

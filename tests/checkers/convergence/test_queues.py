@@ -1,7 +1,5 @@
 """The at-least-once queue, compared with brute force and applied to Jepsen's files."""
 
-from __future__ import annotations
-
 import random
 from collections import Counter
 from itertools import permutations

@@ -1,7 +1,5 @@
 """A bank's list of applied transfers: the transfers that it must and must not contain."""
 
-from __future__ import annotations
-
 import pytest
 
 from harness.checkers.datatypes import bank

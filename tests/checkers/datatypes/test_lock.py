@@ -1,7 +1,5 @@
 """Locks: fencing tokens and mutual exclusion."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

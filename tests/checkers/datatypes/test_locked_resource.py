@@ -1,7 +1,5 @@
 """The resource that a lock protects."""
 
-from __future__ import annotations
-
 import random
 from collections import Counter
 

@@ -5,8 +5,6 @@ workload, and searches for an order of the operations, and instants of the expir
 server returns every reply of the history. A history is invalid if there is none.
 """
 
-from __future__ import annotations
-
 import copy
 import random
 from collections.abc import Callable

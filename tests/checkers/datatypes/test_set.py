@@ -1,7 +1,5 @@
 """The set checker detects each kind of violation and accepts valid histories."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Fencing tokens that increase with gaps."""
 
-from __future__ import annotations
-
 import random
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Transactions are atomic."""
 
-from __future__ import annotations
-
 import pytest
 
 from harness.checkers.linearizability.checker import check

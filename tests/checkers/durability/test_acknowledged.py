@@ -1,7 +1,5 @@
 """With a write concern, checks ignore the reads of writes that reached too few replicas."""
 
-from __future__ import annotations
-
 import pytest
 
 from harness.checkers.durability.acknowledged import AcknowledgedOnly

@@ -1,7 +1,5 @@
 """Finding the final reads that lack acknowledged commits."""
 
-from __future__ import annotations
-
 import pytest
 
 from harness.checkers.durability.commits import DurableCommits

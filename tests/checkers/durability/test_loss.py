@@ -1,7 +1,5 @@
 """The measurement of data loss in seconds, on fixed histories."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 import pytest

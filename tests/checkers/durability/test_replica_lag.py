@@ -1,7 +1,5 @@
 """A failover could lose every write from the time during which the promoted replica was behind."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from pathlib import Path
 from typing import Any

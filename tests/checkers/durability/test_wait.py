@@ -1,7 +1,5 @@
 """A write that WAIT confirmed on every replica appears in every later read."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

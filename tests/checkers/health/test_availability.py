@@ -1,7 +1,5 @@
 """The measurement of write outages, and the limit `--max-unavailable`."""
 
-from __future__ import annotations
-
 import math
 import random
 

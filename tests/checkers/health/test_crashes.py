@@ -1,7 +1,5 @@
 """Crashes make a run invalid, unless a fault may explain them; other exits leave it unknown."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import sys

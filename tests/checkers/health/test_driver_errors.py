@@ -1,7 +1,5 @@
 """The errors of a driver program are counted, and are not attributed to the database."""
 
-from __future__ import annotations
-
 import pytest
 
 from harness.checkers.health.driver_errors import DriverErrors, count_driver_errors

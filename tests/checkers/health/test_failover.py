@@ -1,7 +1,5 @@
 """The check that a primary that is down is replaced."""
 
-from __future__ import annotations
-
 import asyncio
 from unittest.mock import AsyncMock, Mock
 

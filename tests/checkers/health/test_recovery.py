@@ -1,7 +1,5 @@
 """The check that a database recovers in time after the last fault."""
 
-from __future__ import annotations
-
 from unittest import mock
 
 import pytest

@@ -1,7 +1,5 @@
 """Deletes are recognized however the file is compressed or encoded."""
 
-from __future__ import annotations
-
 import gzip
 from collections.abc import Callable
 from compression import zstd

@@ -1,7 +1,5 @@
 """`harness check --initial-per-key`."""
 
-from __future__ import annotations
-
 import json
 import random
 from dataclasses import replace

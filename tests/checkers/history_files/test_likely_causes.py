@@ -1,7 +1,5 @@
 """Explanations of invalid files: types, initial values, and the names of anomalies."""
 
-from __future__ import annotations
-
 import json
 import shlex
 

@@ -1,7 +1,5 @@
 """The verdict of `harness check --model all` when some models could not be decided."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -4,8 +4,6 @@ The scanner maps the file into memory, which holds a descriptor. If a reference 
 map, a check of many files runs out of descriptors, and the disk cannot be unmounted.
 """
 
-from __future__ import annotations
-
 import random
 import resource
 import subprocess

@@ -3,8 +3,6 @@
 The order must be legal for the model, and must respect real-time order or each client's order.
 """
 
-from __future__ import annotations
-
 import json
 import random
 from itertools import combinations

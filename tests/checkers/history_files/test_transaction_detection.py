@@ -1,7 +1,5 @@
 """Detecting whether the values in a history file are transactions."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -5,8 +5,6 @@ strong level by trying every execution of a multi-version store, and a weak leve
 axioms of Biswas & Enea (2019) on every commit order.
 """
 
-from __future__ import annotations
-
 import math
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Mapping, Sequence

@@ -5,8 +5,6 @@ edge means that the reader began before the writer committed. Every other edge m
 transaction committed before the second began. At the other levels, both moments are the same.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from itertools import combinations, pairwise
 from typing import Any

@@ -1,7 +1,5 @@
 """A brute-force oracle for isolation levels, which tries every order of a few transactions."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field

@@ -6,8 +6,6 @@ that finds nothing may have seen any version without a value. In a store with sn
 absent key is not a write.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from itertools import count, product

@@ -6,8 +6,6 @@ read" matches the template "T wrote V to K, which T read". It is true if the tra
 event 0 wrote 1 to x, and the transaction invoked at event 2 read that value.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from functools import cache

@@ -1,7 +1,5 @@
 """Generates transaction histories on a small multi-version store that may be faulty."""
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Collection, Iterator, Sequence
 from itertools import count

@@ -1,7 +1,5 @@
 """The isolation checker's shortcut for almost serial histories agrees with its other algorithms."""
 
-from __future__ import annotations
-
 import random
 from collections import Counter
 

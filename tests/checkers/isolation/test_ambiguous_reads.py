@@ -1,7 +1,5 @@
 """The search over the writers of repeated values, compared with brute force."""
 
-from __future__ import annotations
-
 import json
 import random
 from collections import Counter

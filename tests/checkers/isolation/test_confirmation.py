@@ -1,7 +1,5 @@
 """The replay of valid verdicts, and the explanation of violations among repeated values."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from typing import Any

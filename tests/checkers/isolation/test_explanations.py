@@ -2,8 +2,6 @@
 other.
 """
 
-from __future__ import annotations
-
 import random
 from collections import Counter
 from functools import partial

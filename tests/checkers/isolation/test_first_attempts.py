@@ -1,7 +1,5 @@
 """Cheap attempts decide histories with repeated values before any long search starts."""
 
-from __future__ import annotations
-
 import json
 import random
 from pathlib import Path

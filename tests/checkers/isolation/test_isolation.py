@@ -1,7 +1,5 @@
 """Isolation levels: known anomalies, brute force by the definitions, and public histories."""
 
-from __future__ import annotations
-
 import json
 import random
 import re

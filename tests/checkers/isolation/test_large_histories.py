@@ -3,8 +3,6 @@
 These take other code paths in the checker than small histories do.
 """
 
-from __future__ import annotations
-
 import random
 from collections import Counter
 from collections.abc import Callable, Sequence

@@ -1,7 +1,5 @@
 """Histories that write a value more than once, compared with brute force."""
 
-from __future__ import annotations
-
 import json
 import random
 from collections import Counter

@@ -1,7 +1,5 @@
 """Isolation levels of transactions that delete keys and select ranges of keys."""
 
-from __future__ import annotations
-
 import json
 import random
 from collections import Counter

@@ -1,7 +1,5 @@
 """Values and outcomes that generators rarely produce, read from a file and from memory."""
 
-from __future__ import annotations
-
 import json
 import random
 import subprocess

@@ -1,7 +1,5 @@
 """The native search for a version order: saturation, counterexamples and the work limit."""
 
-from __future__ import annotations
-
 import random
 from collections import Counter
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Histories as arrays for the native checker: values, verdicts, threads, and minimal models."""
 
-from __future__ import annotations
-
 import random
 import threading
 import time

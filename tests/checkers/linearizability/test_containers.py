@@ -1,7 +1,5 @@
 """The native container algorithms on columns, compared with the general search."""
 
-from __future__ import annotations
-
 import random
 from array import array
 from collections.abc import Callable

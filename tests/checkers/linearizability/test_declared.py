@@ -1,7 +1,5 @@
 """Models that declare themselves registers: fast verdicts that no false declaration can change."""
 
-from __future__ import annotations
-
 import random
 from collections import Counter
 from pathlib import Path

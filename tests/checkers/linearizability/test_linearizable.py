@@ -1,7 +1,5 @@
 """The linearizability search: agreement with brute force, time and memory limits, and verdicts."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

@@ -1,7 +1,5 @@
 """Explaining a violation in a long history decodes only a few of its operations."""
 
-from __future__ import annotations
-
 import json
 import random
 from collections import Counter

@@ -1,7 +1,5 @@
 """Queues that many clients use at once are decided without a search."""
 
-from __future__ import annotations
-
 import random
 from collections import deque
 

@@ -1,7 +1,5 @@
 """Backward slicing keeps only the multi-key commands on which an incorrect reply depends."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

@@ -3,8 +3,6 @@
 A server's keyspace is such a set.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable
 from heapq import heapify, heappop, heappush

@@ -1,7 +1,5 @@
 """Linearizability counterexamples are minimal, are violations themselves, and are explained."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

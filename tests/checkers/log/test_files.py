@@ -1,7 +1,5 @@
 """History files in the format of the workload `log`."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

@@ -1,7 +1,5 @@
 """Histories in the format of Jepsen's and Maelstrom's `kafka` workloads."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Compares the checker with a naive statement of the `kafka` rules, on a simulated broker."""
 
-from __future__ import annotations
-
 import random
 from collections import Counter, defaultdict
 

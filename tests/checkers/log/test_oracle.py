@@ -1,7 +1,5 @@
 """Compares the log checker with a search for a log that explains every reply."""
 
-from __future__ import annotations
-
 import itertools
 import random
 from collections import Counter

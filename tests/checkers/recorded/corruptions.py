@@ -4,8 +4,6 @@ A corruption changes the history of a correct server in one place. The result ma
 `oracle.py` decides that.
 """
 
-from __future__ import annotations
-
 import copy
 import random
 from collections.abc import Callable, Iterator, Sequence

@@ -5,8 +5,6 @@ immutable. Requests and replies have the form that they have in a history, witho
 server that may choose among several replies uses `recorded_reply` to choose.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

@@ -6,8 +6,6 @@ the operations that respects real time and in which a tiny model server returns 
 their own definitions here.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from math import inf

@@ -4,8 +4,6 @@ The history of a simulated run is changed in one place. An oracle decides whethe
 could have produced the result, and the run's checkers must agree.
 """
 
-from __future__ import annotations
-
 import random
 from collections import Counter
 from dataclasses import dataclass, field

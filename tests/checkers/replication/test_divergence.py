@@ -1,7 +1,5 @@
 """The replica comparison when the primary has none of the run's keys."""
 
-from __future__ import annotations
-
 import pytest
 
 from harness.checkers.replication.divergence import ConsumersMatchPrimary, ReplicasMatchPrimary

@@ -1,7 +1,5 @@
 """Replica reads: growing prefixes, convergence, staleness, and values read and then lost."""
 
-from __future__ import annotations
-
 import math
 import random
 

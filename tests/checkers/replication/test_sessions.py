@@ -1,7 +1,5 @@
 """The check of which consistency models hold on the primary and on each node."""
 
-from __future__ import annotations
-
 import pytest
 
 from harness.checkers.datatypes.transactions import StrongestLevel

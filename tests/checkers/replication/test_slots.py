@@ -1,7 +1,5 @@
 """Every hash slot has exactly one owner."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Fixtures that run programs with the preload library on a temporary data directory."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import random

@@ -5,8 +5,6 @@ library, the power loss must report the bypass instead. The program is `calls.c`
 steps that its arguments name.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import random

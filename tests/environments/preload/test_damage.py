@@ -1,7 +1,5 @@
 """The record of what a power loss did to each file of a real process, and its copies."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 import sys

@@ -1,7 +1,5 @@
 """Compares the fault `full-disk` with a tmpfs that is really full."""
 
-from __future__ import annotations
-
 import resource
 import shutil
 import subprocess

@@ -1,7 +1,5 @@
 """Whole runs with disk faults on etcd, a Go program. See also `../test_valid_runs.py`."""
 
-from __future__ import annotations
-
 import shutil
 from pathlib import Path
 

@@ -3,8 +3,6 @@
 Also tests that a server that does not load the library is rejected.
 """
 
-from __future__ import annotations
-
 import contextlib
 import json
 import platform

@@ -1,7 +1,5 @@
 """Tests that a simulated power loss keeps all synced data, and may lose any unsynced data."""
 
-from __future__ import annotations
-
 import itertools
 import random
 import sys

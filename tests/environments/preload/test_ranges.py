@@ -1,7 +1,5 @@
 """Compares the disk model with a plain page cache, for every way to write and to sync a file."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 import sys

@@ -1,7 +1,5 @@
 """Tests the calls that `full-disk` fails when a resource other than space is exhausted."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import json

@@ -1,7 +1,5 @@
 """Tests that the seccomp supervisor gives static programs the disk faults of the library."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

@@ -1,7 +1,5 @@
 """Tests where a power loss on ext4 leaves zeros, under the library and the supervisor."""
 
-from __future__ import annotations
-
 import random
 import sys
 from collections.abc import Sequence

@@ -3,8 +3,6 @@
 `benchmarks/bug_reports.py` reproduces these reports and others, with the reported versions.
 """
 
-from __future__ import annotations
-
 import shutil
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path

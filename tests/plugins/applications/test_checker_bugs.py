@@ -1,7 +1,5 @@
 """An exception of a built-in checker is a bug of the harness, and shows its traceback."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

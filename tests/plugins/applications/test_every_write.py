@@ -4,8 +4,6 @@ One real failover loses one acknowledged execution of every write command that t
 the application never reads the keys again. Pass `-s` to see the counts.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import shlex

@@ -1,7 +1,5 @@
 """A moving host name and hanging connection attempts fail only clients that mishandle them."""
 
-from __future__ import annotations
-
 import json
 import sys
 

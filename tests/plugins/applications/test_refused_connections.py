@@ -1,7 +1,5 @@
 """An application's refused connections are observed although the nodes announce shared ports."""
 
-from __future__ import annotations
-
 import json
 import sys
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Real runs whose workload is the shop in `tests/shop/`, a realistic sample application."""
 
-from __future__ import annotations
-
 import asyncio
 import shutil
 from pathlib import Path

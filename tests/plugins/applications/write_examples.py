@@ -5,8 +5,6 @@ and the others prepare its keys. `K` stands for the key that the write changes a
 key. `DUMPED`, `LIBRARIES` and `PORT` stand for values that are known only while the test runs.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 _STRING: Final = "SET K 10"

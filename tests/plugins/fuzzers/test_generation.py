@@ -1,7 +1,5 @@
 """Tests the calls that the shared generator produces for the workloads with a model."""
 
-from __future__ import annotations
-
 import random
 import re
 

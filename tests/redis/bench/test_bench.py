@@ -1,7 +1,5 @@
 """`harness bench`: the load generator, the evaluation of its results, and its HTML page."""
 
-from __future__ import annotations
-
 import itertools
 import os
 import signal

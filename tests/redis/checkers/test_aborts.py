@@ -1,7 +1,5 @@
 """EXEC may abort only if a watched key was modified."""
 
-from __future__ import annotations
-
 import pytest
 
 from harness.history.events import Primaries, operations

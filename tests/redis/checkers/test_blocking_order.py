@@ -1,7 +1,5 @@
 """The order of blocked clients: each type of violation, next to similar valid histories."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

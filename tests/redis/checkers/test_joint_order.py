@@ -1,7 +1,5 @@
 """One order of operations must explain a queue and its processing list or pending entries."""
 
-from __future__ import annotations
-
 import random
 from collections import Counter
 from functools import partial

@@ -1,7 +1,5 @@
 """The transaction log audit: each type of violation, and similar valid histories."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

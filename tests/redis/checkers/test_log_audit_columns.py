@@ -1,7 +1,5 @@
 """The log audit returns the same verdict from columns as from decoded operations."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

@@ -1,7 +1,5 @@
 """Popped but unacknowledged elements must be retained: violations, and valid histories."""
 
-from __future__ import annotations
-
 from functools import partial
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Pub/Sub delivery: each type of violation, next to valid histories."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """The topology that nodes report: a correct target is valid, and a faulty one is not."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 from collections.abc import Callable

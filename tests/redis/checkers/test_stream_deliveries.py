@@ -1,7 +1,5 @@
 """The `deliveries` check of stream entries: each type of violation, and valid histories."""
 
-from __future__ import annotations
-
 import re
 from typing import Any
 

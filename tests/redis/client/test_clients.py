@@ -1,7 +1,5 @@
 """The Redis client: how errors map to `fail` or `info`, and how operations are routed."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The outcome of pipelined commands if a server closes the connection after an error."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Commands travel alone, pipelined or in parts, and a reply is never attributed to a wrong role."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import random

@@ -1,7 +1,5 @@
 """How clients log in: non-ASCII passwords, Unix sockets, and mismatched TLS settings."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 import subprocess

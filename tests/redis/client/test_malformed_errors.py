@@ -1,7 +1,5 @@
 """A malformed error reply fails only its own operation, and never crashes the harness."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 from typing import Any

@@ -1,7 +1,5 @@
 """A client leaves an isolated primary once WAIT reports too few replicas."""
 
-from __future__ import annotations
-
 import asyncio
 from unittest.mock import AsyncMock, Mock
 

@@ -1,7 +1,5 @@
 """The harness's own redis-py clients use RESP2, so they work with a server that lacks HELLO."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import sys

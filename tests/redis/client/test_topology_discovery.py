@@ -1,7 +1,5 @@
 """Clients that discover primaries by querying the servers, and follow redirections."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any
 

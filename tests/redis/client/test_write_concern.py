@@ -1,7 +1,5 @@
 """`--write-concern`: the acknowledgements required before a write counts as `ok`."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any
 

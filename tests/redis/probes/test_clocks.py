@@ -1,7 +1,5 @@
 """Measuring the clock error of external servers."""
 
-from __future__ import annotations
-
 import sys
 from pathlib import Path
 

@@ -4,8 +4,6 @@ A foreign client connects to a server directly, bypassing the proxy that records
 commands.
 """
 
-from __future__ import annotations
-
 import contextlib
 import re
 import subprocess

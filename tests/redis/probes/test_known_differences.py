@@ -1,7 +1,5 @@
 """Known differences occur in exactly the listed versions, and excuse nothing else."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Sequence
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Reading a node that disconnects clients whose replies exceed client-output-buffer-limit."""
 
-from __future__ import annotations
-
 from unittest.mock import AsyncMock, Mock
 
 import pytest

@@ -1,7 +1,5 @@
 """A client that restores a lost function library or consumer group reveals the loss."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 from types import SimpleNamespace

@@ -1,7 +1,5 @@
 """Comparisons during a run find divergence, and never mistake replication lag for it."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 from collections.abc import Sequence

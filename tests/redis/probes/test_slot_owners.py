@@ -1,7 +1,5 @@
 """The check of slot ownership at the end of a run."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Sequence
 from typing import Any

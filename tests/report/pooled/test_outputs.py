@@ -1,7 +1,5 @@
 """Every output shows the same pooled figures, and never presents an unknown as a pass."""
 
-from __future__ import annotations
-
 import json
 import re
 

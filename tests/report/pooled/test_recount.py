@@ -1,7 +1,5 @@
 """Recounts the cells of a small simulated matrix from its histories, without the checkers."""
 
-from __future__ import annotations
-
 import itertools
 import json
 import statistics

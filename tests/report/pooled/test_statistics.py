@@ -1,7 +1,5 @@
 """The statistics of the pooled table, compared with their definitions."""
 
-from __future__ import annotations
-
 import itertools
 import math
 

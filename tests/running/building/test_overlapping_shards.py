@@ -1,7 +1,5 @@
 """A bare `victim=primary` follows the shard of the fault that it overlaps."""
 
-from __future__ import annotations
-
 import pytest
 
 from harness.history.record import Plan, PlannedFault

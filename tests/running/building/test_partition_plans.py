@@ -1,7 +1,5 @@
 """What `--nemesis partition` guarantees for every seed."""
 
-from __future__ import annotations
-
 import itertools
 import random
 from collections.abc import Iterator

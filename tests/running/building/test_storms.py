@@ -4,8 +4,6 @@ In a storm, faults start and heal independently, instead of in cycles of injecti
 rest.
 """
 
-from __future__ import annotations
-
 import asyncio
 from itertools import pairwise
 from pathlib import Path

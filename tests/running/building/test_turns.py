@@ -1,7 +1,5 @@
 """Generated plans: faults that exclude each other take turns, and the first victim is a primary."""
 
-from __future__ import annotations
-
 import functools
 import random
 from collections.abc import Iterator

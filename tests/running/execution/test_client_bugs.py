@@ -1,7 +1,5 @@
 """A programming error in a client makes a run unknown; an error of the database does not."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from typing import Any

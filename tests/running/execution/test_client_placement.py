@@ -1,7 +1,5 @@
 """The assignment of clients to nodes, if every node accepts every operation."""
 
-from __future__ import annotations
-
 import pytest
 
 from harness.running.execution.clients import node_number

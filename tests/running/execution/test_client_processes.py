@@ -1,7 +1,5 @@
 """Clients in several processes produce one history, which is checked like any other history."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import os

@@ -1,7 +1,5 @@
 """The limit on the number of clients that connect to a node at the same time."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 

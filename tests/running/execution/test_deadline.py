@@ -1,7 +1,5 @@
 """`Deadline` must behave exactly like `asyncio.timeout`."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 from collections.abc import Awaitable, Callable

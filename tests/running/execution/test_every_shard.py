@@ -1,7 +1,5 @@
 """A run that requests a failover writes to every shard, and leaves time for TLS handshakes."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

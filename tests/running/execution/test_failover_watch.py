@@ -1,7 +1,5 @@
 """The intervals in which a database could have replaced its primary."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 from types import SimpleNamespace

@@ -1,7 +1,5 @@
 """The final reads end early in a run in which no operation succeeds, or whose database is dead."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 from types import SimpleNamespace

@@ -1,7 +1,5 @@
 """The interpreter: outcomes, retired processes, waiting, and errors."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from functools import partial

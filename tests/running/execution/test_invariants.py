@@ -1,7 +1,5 @@
 """A run is invalid if a server process reports a broken internal invariant."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import shlex

@@ -1,7 +1,5 @@
 """A run records the replication lag of each replica."""
 
-from __future__ import annotations
-
 from itertools import pairwise
 from pathlib import Path
 

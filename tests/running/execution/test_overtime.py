@@ -1,7 +1,5 @@
 """A run that has tested too little continues in overtime, until it is conclusive."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 
 import pytest

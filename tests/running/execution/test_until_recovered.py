@@ -1,7 +1,5 @@
 """Clients outlast the time limit until the faults have healed and writes succeed again."""
 
-from __future__ import annotations
-
 import random
 from types import SimpleNamespace
 

@@ -1,7 +1,5 @@
 """The database-neutral worker: whatever a user's client does, an operation gets a sound outcome."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import random

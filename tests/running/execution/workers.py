@@ -1,7 +1,5 @@
 """Builds a worker with a given client, and lets it perform operations."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Resolving a spec validates it without side effects."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """Runs a scenario on `SimulatedServers` itself, without a target, a workload or checks."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Finds the servers that the tests simulate, and compiles C programs."""
 
-from __future__ import annotations
-
 import os
 import platform
 import shutil

@@ -1,7 +1,5 @@
 """The server binaries with which the simulation of real servers is tested."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Measures failovers in the same way in a simulation and in real time."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from harness.native._core import NANOS

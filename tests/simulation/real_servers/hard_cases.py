@@ -3,8 +3,6 @@
 Each scenario asserts its outcome, and that the situation which it is about has occurred.
 """
 
-from __future__ import annotations
-
 import asyncio
 import re
 import signal

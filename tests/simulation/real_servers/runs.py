@@ -1,7 +1,5 @@
 """Executes and checks whole runs on real servers, simulated unless a test says otherwise."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from pathlib import Path
 

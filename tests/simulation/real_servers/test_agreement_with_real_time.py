@@ -1,7 +1,5 @@
 """Simulated failovers take as long, and lose as much, as those of --env local."""
 
-from __future__ import annotations
-
 import math
 import statistics
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The simulation accuses no correct server, and lets Sentinels fail over as real ones do."""
 
-from __future__ import annotations
-
 import shutil
 from collections import Counter
 from pathlib import Path

@@ -1,7 +1,5 @@
 """A seed gives the same history and trace in another process, folder, account and load."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import subprocess

@@ -1,7 +1,5 @@
 """Whatever the simulation does not control ends in an error, and leaves nothing behind."""
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import os

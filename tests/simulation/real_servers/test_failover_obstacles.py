@@ -1,7 +1,5 @@
 """Each condition that delays a failover is named, its twin is not, and a printed remedy works."""
 
-from __future__ import annotations
-
 import shlex
 from itertools import chain
 from typing import NamedTuple

@@ -1,7 +1,5 @@
 """The faults that need more than the links of a Python model have an effect on real servers."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from pathlib import Path

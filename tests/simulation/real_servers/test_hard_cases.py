@@ -1,7 +1,5 @@
 """Each hard case has the right outcome on each binary, and the same trace in two runs."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """A failover that follows a failed recovery is recorded, so that it can explain a lost write."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -1,7 +1,5 @@
 """The event that the product blames for a lost write is the one that the servers' contents show."""
 
-from __future__ import annotations
-
 import random
 from pathlib import Path
 from typing import NamedTuple

@@ -1,7 +1,5 @@
 """A power failure loses the same kinds of writes in a simulation as with --env local."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """The driver's protocol.py and the library's protocol.h define the same messages."""
 
-from __future__ import annotations
-
 import subprocess
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """What cannot be simulated is refused before the run, with the advice to use --env local."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """A simulated run ends by reloading each node's AOF."""
 
-from __future__ import annotations
-
 import json
 import re
 from pathlib import Path

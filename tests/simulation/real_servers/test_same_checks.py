@@ -3,8 +3,6 @@
 Each permitted difference is listed here with its reason.
 """
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """The hard cases meet no undefined behaviour in the lockstep library."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

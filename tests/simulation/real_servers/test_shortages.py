@@ -1,7 +1,5 @@
 """`full-disk` with other exhausted resources exposes real bugs, and no correct server fails."""
 
-from __future__ import annotations
-
 from itertools import chain
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """The story of a failing run agrees with its history, and every output tells that story."""
 
-from __future__ import annotations
-
 import random
 import re
 from itertools import pairwise

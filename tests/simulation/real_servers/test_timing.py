@@ -1,7 +1,5 @@
 """The seed varies latency, process ids, start times and randomness; --env-option fixes latency."""
 
-from __future__ import annotations
-
 import asyncio
 import hashlib
 import re

@@ -1,7 +1,5 @@
 """A successor restarts between two polls, so no poll sees the process that won the election."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

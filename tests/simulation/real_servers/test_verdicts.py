@@ -1,7 +1,5 @@
 """A server's crash is a finding, but a failure near a modelled computation is unknown."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from pathlib import Path

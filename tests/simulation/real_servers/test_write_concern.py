@@ -1,7 +1,5 @@
 """A healthy server that syncs once a second confirms every write that WAITAOF waits for."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

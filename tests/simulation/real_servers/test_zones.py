@@ -1,7 +1,5 @@
 """Real servers in availability zones: their latencies, and the loss of a zone."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from statistics import median_high
 from typing import Any, NamedTuple

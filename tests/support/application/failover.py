@@ -1,7 +1,5 @@
 """Executes commands around a failover, and checks their history."""
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from harness.checkers.verdict import worst

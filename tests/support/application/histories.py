@@ -1,7 +1,5 @@
 """Builds and checks the command histories of applications."""
 
-from __future__ import annotations
-
 import random
 from typing import Any
 

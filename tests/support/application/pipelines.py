@@ -1,7 +1,5 @@
 """Builds histories of pipelined commands."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from harness.history.operations import History, Op

@@ -1,7 +1,5 @@
 """Runs a series of primaries that may lose writes, and analyzes their history."""
 
-from __future__ import annotations
-
 import random
 from typing import NamedTuple
 

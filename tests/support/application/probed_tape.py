@@ -1,7 +1,5 @@
 """Records traffic together with the replies to the proxy's position probes."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 import pytest

@@ -1,7 +1,5 @@
 """Checks the recorded traffic of an application."""
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from harness.checkers.replication.replies import WellFormedReplies

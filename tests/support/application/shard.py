@@ -1,7 +1,5 @@
 """Simulated primaries that fail over and restart, recorded with the proxy's probes."""
 
-from __future__ import annotations
-
 import random
 from dataclasses import dataclass, field
 

@@ -1,7 +1,5 @@
 """The location and the test command of the sample application."""
 
-from __future__ import annotations
-
 import sys
 from pathlib import Path
 

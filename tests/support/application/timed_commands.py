@@ -1,7 +1,5 @@
 """Checks commands with scripted times and replies."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any
 

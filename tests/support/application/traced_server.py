@@ -1,7 +1,5 @@
 """A fake server that records both its traffic and its MONITOR output."""
 
-from __future__ import annotations
-
 import io
 import json
 import random

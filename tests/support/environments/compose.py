@@ -1,7 +1,5 @@
 """Starts Compose projects with Sentinels, or with support for disk and clock faults."""
 
-from __future__ import annotations
-
 import subprocess
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Creates a database from the text of a target description."""
 
-from __future__ import annotations
-
 from harness import EnvironmentOptions, TargetOptions
 from harness.environments.local import LocalEnvironment
 from harness.inputs.description_file import read_description

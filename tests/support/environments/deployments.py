@@ -1,7 +1,5 @@
 """Prepares each registered environment for a run, so that a test can take it as a parameter."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from functools import partial

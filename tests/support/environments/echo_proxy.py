@@ -1,7 +1,5 @@
 """Runs the fault proxy in front of an echo server."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import Awaitable, Callable

@@ -1,7 +1,5 @@
 """Compares the record of a power failure with the files before and after it."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from harness.history.event_types.damaged_files import FileDamaged

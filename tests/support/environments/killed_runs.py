@@ -1,7 +1,5 @@
 """Waits until the resources of a killed run are cleaned up."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable
 from dataclasses import dataclass, field

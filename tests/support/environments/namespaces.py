@@ -1,7 +1,5 @@
 """Two connected network namespaces for tests of packet filters."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import subprocess

@@ -1,7 +1,5 @@
 """The steps of `tests/environments/preload/calls.c`, and a power loss that follows them."""
 
-from __future__ import annotations
-
 import os
 import shutil
 

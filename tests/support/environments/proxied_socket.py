@@ -1,7 +1,5 @@
 """Runs the data path of the fault proxy in this process, for one connection of an application."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import socket

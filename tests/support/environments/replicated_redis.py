@@ -1,7 +1,5 @@
 """A Redis primary with replicas that the harness does not manage."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Iterator
 from functools import partial

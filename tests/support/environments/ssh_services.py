@@ -1,7 +1,5 @@
 """Redis services on SSH hosts, and snapshots of the state of those hosts."""
 
-from __future__ import annotations
-
 import shutil
 import subprocess
 import time

@@ -1,7 +1,5 @@
 """Creates environments and databases without starting them."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Sample history files, and a function that runs `harness check` on them."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Sequence
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Builds histories of reads and writes, and computes what they have tested."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Records the history of a short simulated run of each workload."""
 
-from __future__ import annotations
-
 from functools import cache
 from pathlib import Path
 from tempfile import TemporaryDirectory

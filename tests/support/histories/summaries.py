@@ -1,7 +1,5 @@
 """Builds and checks histories for tests of headlines and violation summaries."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from harness.checkers.linearizability.checker import Linearizable

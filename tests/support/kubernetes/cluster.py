@@ -4,8 +4,6 @@ The cluster has no route out and pulls nothing: its only image is built from thi
 programs. `tests/README.md` shows how to keep one cluster running for many test runs.
 """
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

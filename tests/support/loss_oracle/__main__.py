@@ -8,8 +8,6 @@ reshard, and the workloads take turns. The exit code is 1 if the score misses a 
 `scoring.Score.meets_goals`.
 """
 
-from __future__ import annotations
-
 import argparse
 import random
 import shutil

@@ -6,8 +6,6 @@ Each shard has its own line, and a migration copies a write from one line to ano
 Times are in ns since the history began.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterable
 from dataclasses import dataclass, field

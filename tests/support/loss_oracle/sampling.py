@@ -6,8 +6,6 @@ server. Faults cannot block this connection, but its queries take virtual time: 
 samples differs from its run without.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Generator
 from functools import partial

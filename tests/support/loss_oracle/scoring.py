@@ -1,7 +1,5 @@
 """Grades the causes that the product names for a sampled run's lost writes."""
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from dataclasses import dataclass, field
 from enum import StrEnum

@@ -1,7 +1,5 @@
 """Generates short simulated runs that usually lose writes."""
 
-from __future__ import annotations
-
 import random
 
 from msgspec.structs import replace

@@ -1,7 +1,5 @@
 """Reads the writes of `set`, `list-append`, `register` and `counter` from a history."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import NamedTuple
 

@@ -4,8 +4,6 @@ The script gets the endpoints in $NODES, a command that requests a failover in $
 command that prints the password of the user `harness` in $TOKEN. Clients must use TLS.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import subprocess

@@ -1,7 +1,5 @@
 """The servers of an imitated service's one shard, and the provider's operations on them."""
 
-from __future__ import annotations
-
 import itertools
 import re
 import sys

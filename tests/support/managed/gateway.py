@@ -4,8 +4,6 @@ A port stands for a DNS name. When an endpoint moves, new connections reach the 
 established connections stay with the old server.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import itertools

@@ -1,7 +1,5 @@
 """The control plane of an imitated service, and stubs of the provider's command-line tools."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import secrets

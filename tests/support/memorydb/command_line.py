@@ -1,7 +1,5 @@
 """Captures the usage errors of the reference's command line."""
 
-from __future__ import annotations
-
 import pytest
 
 from targets.memorydb_py.arguments import parse_arguments

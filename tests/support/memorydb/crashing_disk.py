@@ -1,7 +1,5 @@
 """A simulated disk that crashes its machine at a chosen step."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Appends to, trims and reads a simulated transaction log."""
 
-from __future__ import annotations
-
 import asyncio
 
 from targets.memorydb_py.log import inspect

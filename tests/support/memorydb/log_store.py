@@ -1,7 +1,5 @@
 """Runs scenarios on the storage of one log replica."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from typing import Any

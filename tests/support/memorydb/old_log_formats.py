@@ -1,7 +1,5 @@
 """Log files in the on-disk formats of earlier releases."""
 
-from __future__ import annotations
-
 import zlib
 from collections.abc import Callable
 from typing import Any

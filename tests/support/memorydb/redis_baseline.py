@@ -1,7 +1,5 @@
 """The live Redis with which tests compare a node's commands."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Iterator
 from pathlib import Path

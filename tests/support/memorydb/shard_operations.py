@@ -1,7 +1,5 @@
 """Writes to simulated shards, and inspects their nodes and snapshots."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 from typing import Any

@@ -1,7 +1,5 @@
 """Sample results of `harness bench`."""
 
-from __future__ import annotations
-
 import msgspec
 
 from harness.redis.bench.measure import (

@@ -1,7 +1,5 @@
 """Compares the Python engine with a live Redis, command by command."""
 
-from __future__ import annotations
-
 import random
 import re
 import time

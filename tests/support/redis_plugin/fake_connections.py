@@ -1,7 +1,5 @@
 """Fake connections with scripted replies."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from harness.redis.client import ConnectFailed

@@ -1,7 +1,5 @@
 """Fake primaries and replicas for tests that read the state of nodes."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Sequence
 from typing import Any

@@ -1,7 +1,5 @@
 """A TCP server whose replies a test chooses, for tests of the harness's own clients."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import AsyncIterator, Callable

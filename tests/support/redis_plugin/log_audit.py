@@ -1,7 +1,5 @@
 """Audits a scripted log against a scripted history."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from harness.history import History, Op

@@ -1,7 +1,5 @@
 """Parses a multi-connection scenario from a compact notation."""
 
-from __future__ import annotations
-
 import re
 from typing import Any
 

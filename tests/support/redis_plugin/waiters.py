@@ -1,7 +1,5 @@
 """Sample waiters and results of the blocking scenarios."""
 
-from __future__ import annotations
-
 from harness.plugins.fuzzers.blocking.records import Value, Waiter, WaiterResult
 
 LIST = {"0@a": Value("list", ("e",))}

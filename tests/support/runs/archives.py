@@ -1,7 +1,5 @@
 """Lists and unpacks the stored runs of earlier releases."""
 
-from __future__ import annotations
-
 import tarfile
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Starts databases in the background with `harness up`."""
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

@@ -1,7 +1,5 @@
 """Builds a checked run from events, and extracts the clues of its violations."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 from unittest.mock import Mock

@@ -1,7 +1,5 @@
 """Runs the `harness` command as a child process."""
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

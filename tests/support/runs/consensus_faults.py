@@ -1,7 +1,5 @@
 """Runs simulations with planned faults against a consensus group."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

@@ -7,8 +7,6 @@ printed with its command. Only the harness decides which options suit each other
 combination, the seed generates another.
 """
 
-from __future__ import annotations
-
 import argparse
 import contextlib
 import random

@@ -1,7 +1,5 @@
 """Replaces the runs of `harness demo` with simulated runs."""
 
-from __future__ import annotations
-
 import msgspec
 
 from harness.redis.demo import DemoRun

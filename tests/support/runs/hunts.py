@@ -1,7 +1,5 @@
 """Fake parts and stored results of hunts."""
 
-from __future__ import annotations
-
 import html
 import random
 import re

@@ -1,7 +1,5 @@
 """Executes and checks runs on real servers."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

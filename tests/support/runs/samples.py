@@ -1,7 +1,5 @@
 """Sample runs for tests of reports and of the results browser."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

@@ -4,8 +4,6 @@ Each pytest process has one warm process, which starts on demand. Use a new proc
 test concerns start-up, signals, terminals, hash seeds or the process itself.
 """
 
-from __future__ import annotations
-
 import atexit
 import os
 import shlex

@@ -1,7 +1,5 @@
 """Tests the engine's estimates of a command's cost, which are made before it executes."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

@@ -5,8 +5,6 @@ prints the counts. Each command must succeed at least 100 times and return an er
 times.
 """
 
-from __future__ import annotations
-
 import random
 from collections import Counter
 from collections.abc import Callable, Sequence

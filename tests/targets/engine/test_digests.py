@@ -1,7 +1,5 @@
 """Tests the value digests that the model uses to evaluate IFDEQ and IFDNE."""
 
-from __future__ import annotations
-
 import pytest
 
 from harness.plugins.applications.models.recorded import RecordedCommands

@@ -3,8 +3,6 @@
 Replies, replicated writes ("effects") and the command table must match.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Iterator
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Tests that after extreme arguments, writes can still be replicated and the data saved."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

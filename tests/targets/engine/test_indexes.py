@@ -1,7 +1,5 @@
 """Tests that commands which use an index agree with a visit of all the data."""
 
-from __future__ import annotations
-
 import random
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Compares the pattern matcher in `patterns.lua` with Lua's built-in matcher."""
 
-from __future__ import annotations
-
 import re
 from importlib import resources
 from typing import Any

@@ -3,8 +3,6 @@
 The model executes the commands in the Python engine.
 """
 
-from __future__ import annotations
-
 import random
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """Keyspace notifications of random commands, compared with those of a live Redis 7.0."""
 
-from __future__ import annotations
-
 import random
 import time
 

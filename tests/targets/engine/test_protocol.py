@@ -1,7 +1,5 @@
 """Tests the Python engine through the `Engine` protocol, and tests command tables."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

@@ -1,7 +1,5 @@
 """The RDB format: Redis loads what the engine writes, and the engine loads what Redis writes."""
 
-from __future__ import annotations
-
 import random
 import time
 from collections.abc import Callable, Iterator

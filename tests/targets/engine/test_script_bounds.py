@@ -1,7 +1,5 @@
 """Scripts that exceed the time or memory limits fail without affecting the server."""
 
-from __future__ import annotations
-
 import random
 import sys
 import time

@@ -1,7 +1,5 @@
 """An interruption of the process, such as Ctrl-C, is not treated as a script error."""
 
-from __future__ import annotations
-
 import random
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Tests that Lua scripts reply as on a live Redis 7.0, and cannot escape the sandbox."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

@@ -1,7 +1,5 @@
 """Compares the model with a live Redis 7.0 on WATCH aborts and on state inferred from replies."""
 
-from __future__ import annotations
-
 import pytest
 
 from harness.history.columns import freeze

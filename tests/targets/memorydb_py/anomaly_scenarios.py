@@ -4,8 +4,6 @@ The originals are in tests/support/anomaly_scenarios.py. Each scenario ends with
 every acknowledged write is present, and no value that was read is lost.
 """
 
-from __future__ import annotations
-
 import asyncio
 import math
 from collections.abc import Awaitable, Callable

@@ -1,8 +1,6 @@
 """A pytest plugin that runs tests against a mutant:
 `HARNESS_MUTANT=name python -m pytest -p tests.targets.memorydb_py.broken`."""
 
-from __future__ import annotations
-
 import ast
 import importlib
 import inspect

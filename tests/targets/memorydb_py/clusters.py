@@ -1,7 +1,5 @@
 """A simulated multi-shard cluster with helpers for slot migration."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from typing import Any

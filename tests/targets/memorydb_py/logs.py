@@ -1,7 +1,5 @@
 """A simulated transaction log with client processes, for tests."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 from collections.abc import Awaitable, Callable, Sequence

@@ -1,7 +1,5 @@
 """An in-memory object store whose contents tests can inspect and modify."""
 
-from __future__ import annotations
-
 import asyncio
 
 

@@ -4,8 +4,6 @@ Starting pytest costs far more than detecting a mutant, so each mutant gets a fo
 The socket `--mutant-socket` carries a line of JSON for each `Mutant`, and one for its `Outcome`.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import resource

@@ -1,7 +1,5 @@
 """A simulated shard for tests: a transaction log, nodes, and raw client connections."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from functools import partial

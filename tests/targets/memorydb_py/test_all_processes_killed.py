@@ -1,7 +1,5 @@
 """Tests that killing all real processes under load loses or duplicates no acknowledged write."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 from collections import Counter

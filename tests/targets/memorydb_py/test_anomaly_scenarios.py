@@ -1,7 +1,5 @@
 """Runs scenarios in which Redis shows anomalies on the simulated reference MemoryDB."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

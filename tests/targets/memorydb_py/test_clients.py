@@ -1,7 +1,5 @@
 """Tests third-party clients against real processes of the reference MemoryDB."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Tests the startup errors of manually started processes of the reference MemoryDB."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import socket

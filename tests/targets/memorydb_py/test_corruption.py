@@ -4,8 +4,6 @@
 of a sample.
 """
 
-from __future__ import annotations
-
 import asyncio
 import random
 from collections.abc import Sequence

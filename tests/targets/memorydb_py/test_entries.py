@@ -1,8 +1,6 @@
 """Tests that log entries round-trip through their encoding, and that malformed ones are
 rejected."""
 
-from __future__ import annotations
-
 import asyncio
 
 import msgspec

@@ -1,7 +1,5 @@
 """Compares a real node that uses its C++ fast path with a node that uses only Python."""
 
-from __future__ import annotations
-
 import contextlib
 import random
 import signal

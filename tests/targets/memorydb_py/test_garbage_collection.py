@@ -1,7 +1,5 @@
 """A server's garbage collections skip most of its data, and deleted data is freed without them."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 

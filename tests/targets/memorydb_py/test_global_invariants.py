@@ -1,7 +1,5 @@
 """Each global invariant fails on a broken reference and holds on the correct one."""
 
-from __future__ import annotations
-
 from typing import Any, NamedTuple
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests --user, --password and --acl-file for the nodes that the harness starts."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

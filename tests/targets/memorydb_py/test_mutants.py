@@ -1,7 +1,5 @@
 """Tests that each mutant of the reference MemoryDB fails the test that should detect it."""
 
-from __future__ import annotations
-
 import json
 import os
 import signal

@@ -1,7 +1,5 @@
 """Tests the deliberate bugs of the native fast path, and how hunts and selftest treat that path."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import signal

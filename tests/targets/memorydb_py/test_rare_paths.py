@@ -1,7 +1,5 @@
 """Workloads and thresholds reach paths of the reference that ordinary commands miss."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from unittest import mock
 

@@ -8,8 +8,6 @@ Two more failures are tested elsewhere: seed 1004 of `register, all` in
 `nemesis/test_faults::test_failover_is_not_combined_with_total_power_loss`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import random

@@ -1,7 +1,5 @@
 """Tests that the list of source files in the package docstring matches the files on disk."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

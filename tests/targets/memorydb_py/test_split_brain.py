@@ -1,7 +1,5 @@
 """Several primaries during start-up are a finding, if they provably serve at the same time."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Lowered thresholds are validated, reach every process, and leave the reference correct."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import random

@@ -1,7 +1,5 @@
 """Tests a manually started node with a TLS certificate and an ACL file."""
 
-from __future__ import annotations
-
 import contextlib
 import subprocess
 import time

@@ -1,7 +1,5 @@
 """Tests that a power loss on all machines under load loses or duplicates no acknowledged write."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 from collections import Counter

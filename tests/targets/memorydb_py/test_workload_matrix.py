@@ -6,8 +6,6 @@ that individual seeds have found.
 `python -m pytest -m "" tests/targets/memorydb_py/test_workload_matrix.py` runs every cell.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

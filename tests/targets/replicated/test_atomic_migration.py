@@ -1,7 +1,5 @@
 """Tests atomic slot migration with the commands and replies of Redis and Valkey."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any, cast
 

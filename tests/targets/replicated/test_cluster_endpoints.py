@@ -1,7 +1,5 @@
 """Tests the view of a running cluster whose provider replaces and hides nodes."""
 
-from __future__ import annotations
-
 import asyncio
 from itertools import permutations
 from types import SimpleNamespace

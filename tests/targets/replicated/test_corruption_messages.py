@@ -1,7 +1,5 @@
 """Tests that the harness recognizes a Redis server's messages about corrupted data."""
 
-from __future__ import annotations
-
 import random
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Tests servers started by a user-supplied command: template parsing and complete runs."""
 
-from __future__ import annotations
-
 import json
 import os
 import shlex

@@ -1,7 +1,5 @@
 """Tests server discovery through Cluster and Sentinel, for Redis and Valkey."""
 
-from __future__ import annotations
-
 import subprocess
 import time
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Tests the warnings about servers that may lose data when killed."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any, cast
 

@@ -1,7 +1,5 @@
 """Tests how key eviction is detected and how it affects the verdict."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 from typing import Any, cast

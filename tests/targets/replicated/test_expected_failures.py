@@ -1,7 +1,5 @@
 """A hunt excuses a violation only if the servers' guarantees allow it."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

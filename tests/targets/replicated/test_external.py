@@ -1,7 +1,5 @@
 """Tests how the harness tracks the roles of external servers and waits for them to converge."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import AsyncIterator, Callable

@@ -3,8 +3,6 @@
 An interrupted role change must never be blamed on the database.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

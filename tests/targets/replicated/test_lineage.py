@@ -1,7 +1,5 @@
 """Tests replication lag, and how the newest of several external primaries is chosen."""
 
-from __future__ import annotations
-
 from targets.replicated.replication_state import PrimaryClaim, PrimaryLineage, lag_bytes
 
 

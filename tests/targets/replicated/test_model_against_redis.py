@@ -1,7 +1,5 @@
 """Compares the Python model of Redis with a real server, and runs it as real processes."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 import socket

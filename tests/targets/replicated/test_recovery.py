@@ -1,7 +1,5 @@
 """The definition of a recovered shard."""
 
-from __future__ import annotations
-
 import pytest
 
 from harness.topology import Shard

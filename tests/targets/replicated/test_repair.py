@@ -1,7 +1,5 @@
 """Tests that the harness reassigns slots that have lost their owner in a real cluster."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 

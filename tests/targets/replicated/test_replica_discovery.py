@@ -1,7 +1,5 @@
 """Tests that replicas the user did not name are either checked or reported as unchecked."""
 
-from __future__ import annotations
-
 from concurrent.futures import ThreadPoolExecutor
 from itertools import permutations
 from pathlib import Path

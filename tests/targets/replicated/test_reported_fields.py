@@ -1,7 +1,5 @@
 """Tests servers without ROLE or fields of INFO, and the advice for Amazon MemoryDB."""
 
-from __future__ import annotations
-
 import asyncio
 import shlex
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Attached servers return to their original roles without data loss, and advice suits them."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import json

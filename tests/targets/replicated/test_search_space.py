@@ -1,7 +1,5 @@
 """The scenarios and options of hunts are possible on the versions for which they are declared."""
 
-from __future__ import annotations
-
 import shlex
 from pathlib import Path
 

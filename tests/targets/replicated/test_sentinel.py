@@ -1,7 +1,5 @@
 """Which primary the harness follows when Sentinels disagree or do not reply."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any
 

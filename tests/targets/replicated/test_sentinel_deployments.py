@@ -1,7 +1,5 @@
 """Sentinels that have their own login, that cannot be observed, or that cannot fail over."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

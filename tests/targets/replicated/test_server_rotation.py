@@ -1,7 +1,5 @@
 """Clients are spread over the servers that they query for the primary."""
 
-from __future__ import annotations
-
 from collections import Counter
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests the batches and the command order of slot migrations that the harness performs."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any, cast
 

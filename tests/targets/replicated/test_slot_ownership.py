@@ -1,7 +1,5 @@
 """Tests how slot ownership is derived from the reports of cluster nodes."""
 
-from __future__ import annotations
-
 from itertools import permutations
 
 import pytest

@@ -1,7 +1,5 @@
 """Sentinel and Cluster on real servers: short runs with the failovers that they perform."""
 
-from __future__ import annotations
-
 import shutil
 import time
 from collections.abc import Callable

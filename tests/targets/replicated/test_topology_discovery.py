@@ -1,7 +1,5 @@
 """Tests topology discovery by clients."""
 
-from __future__ import annotations
-
 import asyncio
 from functools import partial
 

@@ -1,7 +1,5 @@
 """Tests that the queue in front of a command engine keeps order, for sync and async engines."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable
 

@@ -3,8 +3,6 @@
 The test controls the server's clock and polling.
 """
 
-from __future__ import annotations
-
 import asyncio
 import select
 import socket

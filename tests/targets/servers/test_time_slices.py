@@ -1,7 +1,5 @@
 """Tests that client sessions share the event loop, with a time budget for each iteration."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 

@@ -1,7 +1,5 @@
 """Injects and heals the faults of a running database on request, rather than by a plan."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Coroutine, Mapping
 from dataclasses import replace

@@ -8,8 +8,6 @@ is controlled only through `http_api`.
 However this process exits, the environment's cleanup process stops the servers that it started.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import json

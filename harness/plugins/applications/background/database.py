@@ -9,8 +9,6 @@ The database runs in a `daemon` process, because the tests may have imported the
 `targets`, which would hide ours.
 """
 
-from __future__ import annotations
-
 import warnings
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager

@@ -5,8 +5,6 @@ written or rejected. A plan, in contrast, picks another node if the primary is a
 would surprise a user who has named the primary.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Mapping
 from typing import Any, get_type_hints

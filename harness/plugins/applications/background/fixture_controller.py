@@ -1,7 +1,5 @@
 """Controls the database of a pytest fixture, which records nothing but has an endpoint."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import Mapping

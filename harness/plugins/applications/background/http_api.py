@@ -12,8 +12,6 @@ Every request needs the header `Authorization: Bearer TOKEN`. A web page can mak
 requests to this machine, so requests with a foreign Host or any Origin are rejected first.
 """
 
-from __future__ import annotations
-
 import hmac
 import math
 from collections.abc import Awaitable, Callable

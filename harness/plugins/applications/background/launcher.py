@@ -1,7 +1,5 @@
 """The client side of a `daemon`: start the process, send it requests, and wait for its exit."""
 
-from __future__ import annotations
-
 import contextlib
 import http.client
 import json

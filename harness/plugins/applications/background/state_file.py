@@ -5,8 +5,6 @@ after SIGKILL. A pid would not, because pids are reused. The files survive a reb
 `harness down` can report what happened.
 """
 
-from __future__ import annotations
-
 import contextlib
 import fcntl
 import json

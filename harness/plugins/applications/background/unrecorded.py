@@ -1,7 +1,5 @@
 """Serves the user's programs if the harness cannot record the database's protocol."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import AsyncIterator

@@ -5,8 +5,6 @@ lost write explains. The two are separate because a user may accept data loss as
 a baseline. If a lost write violated both checks, such a baseline would hide every other violation.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Hashable, Iterable, Iterator, Sequence
 from typing import Any, Final

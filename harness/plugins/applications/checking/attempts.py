@@ -1,7 +1,5 @@
 """Derives an application's attempts to write from its commands and its connection attempts."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Sequence
 from functools import partial
 from typing import Final

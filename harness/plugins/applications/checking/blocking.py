@@ -6,8 +6,6 @@ key was written while the command was in flight. Otherwise the command retains a
 checker verifies that the server preferred the first non-empty key.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections.abc import Iterable, Sequence
 from itertools import accumulate

@@ -4,8 +4,6 @@ Every branch is a linear history, so the model checks it in one pass. An abandon
 from a snapshot that the replay of its parent takes at the fork.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Container, Iterable, Iterator, Mapping, Sequence
 from functools import partial
 from typing import Any, NamedTuple

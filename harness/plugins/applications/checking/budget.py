@@ -5,8 +5,6 @@ even without a budget. Every attempt at another order or another cut is charged.
 one simple command in the model.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable
 from typing import Final
 

@@ -4,8 +4,6 @@ A higher offset after the write is not enough, because other clients advance the
 does a command that only finds its key expired.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from harness.plugins.applications.checking.model import ServerModel

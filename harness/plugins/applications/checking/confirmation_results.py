@@ -4,8 +4,6 @@ A confirmation replay sends a counterexample's commands to a fault-free server, 
 real violation from a defect in the model.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Sequence
 from typing import Any, Final

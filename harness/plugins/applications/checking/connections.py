@@ -5,8 +5,6 @@ unanswered write, is not the database's fault. A retry can only be suspected, be
 may send the same write again on purpose.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections import deque
 from collections.abc import Hashable, Iterator, Sequence

@@ -1,7 +1,5 @@
 """The check `judged-keys`: whether enough of an application's writes could be checked."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Any, Final

@@ -11,8 +11,6 @@ survived, although the model does not know the contents of `s`.
 A cut explains a history, but only `search` proves that no order explains it without a loss.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections.abc import Callable, Collection, Container, Iterator, Sequence
 from itertools import groupby, pairwise

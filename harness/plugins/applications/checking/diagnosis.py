@@ -5,8 +5,6 @@ search decides the replies that a replay cannot explain. Such a reply can also p
 which seemed to be kept was evicted or lost.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from functools import partial

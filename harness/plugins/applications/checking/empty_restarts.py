@@ -5,8 +5,6 @@ FLUSHDB or when its only queue has drained. INFO looks the same in both cases, s
 show that the previous process held a key.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from harness.account.epoch_tree import WHOLE

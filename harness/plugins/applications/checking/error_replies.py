@@ -4,8 +4,6 @@ An application that ignores its errors can run to its end without storing anythi
 then find no violation, although they tested almost nothing.
 """
 
-from __future__ import annotations
-
 import re
 from collections import Counter
 from collections.abc import Hashable, Iterator

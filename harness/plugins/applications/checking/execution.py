@@ -1,7 +1,5 @@
 """Executes single operations in a keyspace, undoes them, and reports what they executed."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from itertools import combinations
 from typing import Any, Final

@@ -5,8 +5,6 @@ test suite that hangs, so the user's options decide: --for asks for a run of tha
 --time-limit is a deadline. Being stopped never fails the check, because it proves nothing.
 """
 
-from __future__ import annotations
-
 import signal
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Computes the reply that the model expected in place of a wrong reply, for error reports."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Container, Sequence
 from typing import Any, NamedTuple
 

@@ -1,7 +1,5 @@
 """Formats an application's commands, keys and replies for messages."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterable, Sequence
 from typing import Any, Final

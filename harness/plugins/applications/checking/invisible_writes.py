@@ -1,7 +1,5 @@
 """Identifies the writes that the model cannot verify, because no read shows their effect."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from typing import Final
 

@@ -3,8 +3,6 @@
 `write_fates` decides each write. This check applies the user's policy, and describes the losses.
 """
 
-from __future__ import annotations
-
 import shlex
 from collections import Counter
 from collections.abc import Iterable

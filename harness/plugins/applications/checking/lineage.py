@@ -13,8 +13,6 @@ is provisionally placed on its likeliest branch, and the model must decide.
 A recording without positions has one epoch for each observed term of a primary, and no known fork.
 """
 
-from __future__ import annotations
-
 import math
 from bisect import bisect_right
 from collections.abc import Iterable, Mapping, Sequence

@@ -1,7 +1,5 @@
 """The check `linearizable` of an application: apart from lost writes, every reply is correct."""
 
-from __future__ import annotations
-
 from collections import Counter
 from typing import Any, Final
 

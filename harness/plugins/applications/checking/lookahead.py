@@ -7,8 +7,6 @@ Three strategies are tried, the cheapest first: whole pipelines, the order that 
 identical commands imply, and a bounded depth-first search.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 from functools import cached_property
 from typing import Final

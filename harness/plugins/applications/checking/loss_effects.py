@@ -17,8 +17,6 @@ it until a read, then it is either retained or harmless.
 Whatever ends an effect is recorded as the write's witness, which `witnesses` then checks.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Container, Hashable, Iterable, Mapping, Sequence
 from typing import Any, Final, NamedTuple
 

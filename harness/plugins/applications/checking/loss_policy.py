@@ -1,7 +1,5 @@
 """Which of an application's writes may be lost: `--write-concern`, `--may-lose`, `--must-keep`."""
 
-from __future__ import annotations
-
 import os
 import shlex
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence

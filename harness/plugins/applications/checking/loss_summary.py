@@ -6,8 +6,6 @@ pattern and effect: "4 session:* keys reverted". Long-lived keys come first, sin
 entry matters less than a lost order.
 """
 
-from __future__ import annotations
-
 import math
 import re
 from collections.abc import Callable, Iterable, Iterator

@@ -4,8 +4,6 @@
 next primary. The promotion then stands for that primary's first write.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections.abc import Iterable
 from typing import NamedTuple

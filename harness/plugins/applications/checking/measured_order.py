@@ -5,8 +5,6 @@ because it has no effect. The order is only a hint: where a reply does not fit, 
 back on its searches.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Set
 from itertools import chain, takewhile
 

@@ -1,7 +1,5 @@
 """The interface that the application checks need from a server model."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Container, Hashable, Iterable, Mapping, Sequence
 from typing import Any, Protocol
 

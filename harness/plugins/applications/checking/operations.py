@@ -1,7 +1,5 @@
 """The recorded operations of an application, in the form that its checks use."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Iterator
 from itertools import islice
 from typing import Any, Final

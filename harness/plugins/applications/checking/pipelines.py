@@ -9,8 +9,6 @@ For example, a connection pipelines `SET x 1` and `GET x`, and the GET returns n
 intervals alone, the GET could precede the SET. With their positions, no valid order exists.
 """
 
-from __future__ import annotations
-
 from collections.abc import Container, Iterable, Iterator, Sequence
 from itertools import chain, pairwise
 from typing import Any, Final, NamedTuple

@@ -5,8 +5,6 @@ have dozens of writes in flight. Their replies imply their order: a push returns
 list, and a pop returns the first element. A cheap read can test exactly that.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Final
 

@@ -13,8 +13,6 @@ Such a contradiction is a cycle, and real time alone has no cycles. So each key 
 flight. A key without a race can be checked alone.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 # Stands for the connection if the latest operations on a key came from several and overlapped.

@@ -5,8 +5,6 @@ x = 2. A later `GET x` returns 1. Executing the two writes in the opposite order
 reply.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final
 

@@ -14,8 +14,6 @@ A reply that remains unexplained is not yet a violation: another order of much e
 may explain it (see `search`).
 """
 
-from __future__ import annotations
-
 from collections.abc import Container, Iterator, Sequence
 from typing import Final
 

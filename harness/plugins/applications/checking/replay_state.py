@@ -1,7 +1,5 @@
 """The state of a replay: the keyspace, the operations in flight, and the most recent operations."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from itertools import takewhile
 

@@ -8,8 +8,6 @@ The check does not try to match each read with a past state of the primary. Conc
 writes allow too many states, and a wrong guess would be a false positive.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from harness.checkers.findings import Findings

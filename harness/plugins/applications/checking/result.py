@@ -4,8 +4,6 @@ This result is separate from the database's verdict. A test suite may fail becau
 unavailable, and may pass although the database lost its writes.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import Final
 

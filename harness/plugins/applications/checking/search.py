@@ -5,8 +5,6 @@ searched alone, or together with the keys that multi-key commands link it to. A 
 explains is wrong, unless an order exists without one acknowledged write, which is then lost.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Iterator, Sequence

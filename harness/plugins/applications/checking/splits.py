@@ -1,7 +1,5 @@
 """The partitions that put an application's processes on both sides."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import NamedTuple
 

@@ -15,8 +15,6 @@ For example, if `SET a 1` and `GET a` get the expected replies, `a` is verified.
 reply, `b` is rejected, and so is `c` if the recording contains `MSET b 0 c 0`.
 """
 
-from __future__ import annotations
-
 import os
 from bisect import bisect_left
 from collections.abc import Collection, Iterable, Sequence

@@ -1,7 +1,5 @@
 """Applies a `LossPolicy` to the lost writes, and describes the losses that it tolerates."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Any, Final
 

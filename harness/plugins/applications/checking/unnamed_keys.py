@@ -5,8 +5,6 @@ listing may then contain unknown keys, and the key count is unknown. Only a flus
 such operations ends this uncertainty.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections.abc import Iterable, Sequence
 from itertools import accumulate

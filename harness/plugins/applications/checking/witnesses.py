@@ -5,8 +5,6 @@ none of that reasoning: it starts from the contents that a witness claims for a 
 the key's surviving operations up to the final read.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Container, Iterable, Mapping, Sequence
 from typing import Any, Literal, NamedTuple

@@ -5,8 +5,6 @@ that proves an eviction or a loss can make a fate worse. No fate is a default, s
 check drops leaves the account unbalanced. A fate that excuses a write needs a witness.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections import Counter
 from collections.abc import Collection, Hashable, Iterable, Iterator

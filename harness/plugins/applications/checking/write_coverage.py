@@ -8,8 +8,6 @@ module command on `s` that the model does not know. The key is then unknown and 
 only the position of the SADD shows whether it was retained.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import (
     Callable,

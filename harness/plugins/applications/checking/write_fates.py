@@ -13,8 +13,6 @@ model lacks cannot make it undetermined. Positions give way only to replies: one
 supposedly lost write discredits all measured losses, because they rest on the same offsets.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from functools import cached_property
 from itertools import accumulate

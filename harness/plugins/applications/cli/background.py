@@ -3,8 +3,6 @@
 `harness up` and `harness down` have their own modules, because they are slower to import.
 """
 
-from __future__ import annotations
-
 import click
 
 from harness.cli.completion import name_completer

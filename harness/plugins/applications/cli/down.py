@@ -1,7 +1,5 @@
 """`harness down`: stops the background database and checks the recorded commands."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import click

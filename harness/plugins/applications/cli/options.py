@@ -1,7 +1,5 @@
 """The options that decide whether an application passes, shared by `harness run` and `up`."""
 
-from __future__ import annotations
-
 import click
 
 APPLICATION_MUST_PASS_OPTION = click.option(

@@ -1,7 +1,5 @@
 """`harness up`: keep a database running in the background, for tests in any language."""
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Mapping
 from pathlib import Path

@@ -9,8 +9,6 @@ difference. There are three outcomes:
 - Anything else is inconclusive, and leaves the verdict as it is.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Container, Iterator, Mapping, Sequence
 from typing import Any, Final

@@ -1,7 +1,5 @@
 """Selects and orders the operations that retest incorrect replies on a fault-free server."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from typing import Final
 

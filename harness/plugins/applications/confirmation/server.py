@@ -6,8 +6,6 @@ MOVE and COPY with DB are not sent, because the replay has one database.
 Every command is sent inside MULTI, where blocking commands return immediately.
 """
 
-from __future__ import annotations
-
 import socket
 import time
 from collections.abc import Callable, Sequence

@@ -1,7 +1,5 @@
 """The step of a run that starts a fault-free server and replays the counterexamples on it."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import math

@@ -4,8 +4,6 @@ Its counterexamples are confirmed on a fault-free server, and its private values
 Both steps do nothing for a run whose workload is not a `RecordingWorkload`.
 """
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Callable, Iterator
 from dataclasses import replace

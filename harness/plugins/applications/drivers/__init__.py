@@ -4,8 +4,6 @@ They use the protocol in docs/reference/driver-protocol.md, as a user's driver d
 nothing from the harness, so that they can run with the user's version of the library.
 """
 
-from __future__ import annotations
-
 import shlex
 import sys
 from collections.abc import Mapping, Sequence

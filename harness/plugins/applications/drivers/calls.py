@@ -4,8 +4,6 @@ Each caller makes one call at a time. The arguments of a call are unique, so the
 shows how often the driver sent the call, and with which result.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from typing import Final, NamedTuple
 

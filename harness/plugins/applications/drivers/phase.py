@@ -5,8 +5,6 @@ Callers continue after the faults are healed, until each has had a successful ca
 that of an application, together with the results that it returned to its callers.
 """
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 from collections.abc import Sequence

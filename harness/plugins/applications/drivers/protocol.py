@@ -1,7 +1,5 @@
 """The requests of the driver protocol that carry Redis commands."""
 
-from __future__ import annotations
-
 import msgspec
 
 from harness.plugins.applications.drivers.calls import is_cached, key_of

@@ -3,8 +3,6 @@
 The fault proxy carries it out; `harness/native/resp/interceptor.hpp` explains how.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Annotated, Any, Final, Literal, get_args
 

@@ -6,8 +6,6 @@ on a replica. With plain replication, other failovers reset the connections to t
 which hides that bug.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import replace
 from typing import Any

@@ -1,7 +1,5 @@
 """Passes the command table to the fault proxy, which selects commands and counts writes with it."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """Splits an application's processes together with the servers, and describes such a split."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import Any
 

@@ -4,8 +4,6 @@ These events also report the replay of counterexamples on a fault-free server. T
 defines the other events.
 """
 
-from __future__ import annotations
-
 from typing import Any, ClassVar, Final, Literal
 
 import msgspec

@@ -6,8 +6,6 @@ contains the names of commands, keys and channels but no values except the start
 All times are history times in ns.
 """
 
-from __future__ import annotations
-
 from typing import ClassVar, Final, Literal
 
 import msgspec

@@ -1,7 +1,5 @@
 """The marks with which a check passes evictions to the model. Histories do not store them."""
 
-from __future__ import annotations
-
 from typing import Any, NamedTuple
 
 from harness.redis.history.recorded_commands import RecordedCommand

@@ -3,8 +3,6 @@
 It has a bounded size. All times are history times in ns.
 """
 
-from __future__ import annotations
-
 from typing import Literal
 
 import msgspec

@@ -4,8 +4,6 @@ A recorded call has `#<n>` after its SHA-1 or function name, as in `FCALL order#
 entry `#7` of `TrafficSeen.scripts` then holds a `ScriptCall` as JSON.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Sequence
 from typing import Any, Final

@@ -1,7 +1,5 @@
 """Determines whether the source of a Lua script shows all the commands that it can call."""
 
-from __future__ import annotations
-
 import math
 import re
 from functools import lru_cache

@@ -3,8 +3,6 @@
 It has a bounded size, and contains no values. All times are history times in ns.
 """
 
-from __future__ import annotations
-
 from typing import ClassVar, Final, Literal
 
 import msgspec

@@ -1,7 +1,5 @@
 """How a history records the outcome of the WAIT or WAITAOF that followed an application's write."""
 
-from __future__ import annotations
-
 from typing import Final
 
 import msgspec

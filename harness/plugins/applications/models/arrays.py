@@ -3,8 +3,6 @@
 An array has sparse values by index, and a cursor at which ARINSERT and ARRING write.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from typing import Any, Final
 

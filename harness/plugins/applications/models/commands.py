@@ -5,8 +5,6 @@ Other workloads and the reference MemoryDB use `commands_of`, and so never gener
 additional commands.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from functools import lru_cache
 from typing import Any, Final

@@ -8,8 +8,6 @@ gives the expiry interval [1100, 1110]. A later `PEXPIREAT k 1105 GT` may then r
 the model applies it only if it returned 1.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from typing import Any, Final
 

@@ -6,8 +6,6 @@ follow from the data alone, and only keys that no other kind of command has writ
 no TTL and no uncertain part, so none of the rules in `keyspace.py` apply to it.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Iterable
 from typing import Final

@@ -4,8 +4,6 @@ Only the few keys that differ need a further check, of whether a read of that ke
 same result at that time.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from typing import Any
 

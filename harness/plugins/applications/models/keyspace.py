@@ -15,8 +15,6 @@ unknown. For example:
     SISMEMBER s a -> 1           an incorrect reply
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from typing import Any, Final, NamedTuple
 

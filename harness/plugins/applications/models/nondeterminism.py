@@ -1,7 +1,5 @@
 """Identifies and checks commands whose reply or effect does not follow from the data alone."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 from itertools import pairwise
 from typing import Any, Final

@@ -4,8 +4,6 @@ Each rule executes the command if the data or the reply leave only one possible 
 the keys that the command may write become unknown.
 """
 
-from __future__ import annotations
-
 import re
 from collections import deque
 from collections.abc import Callable, Iterator, Mapping, Sequence

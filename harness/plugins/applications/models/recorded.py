@@ -5,8 +5,6 @@ keys unknown until their whole values are determined again. Expiry is not a sepa
 key may have expired, both states are possible.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Container, Hashable, Iterable, Iterator, Mapping, Sequence
 from itertools import combinations

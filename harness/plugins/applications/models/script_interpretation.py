@@ -12,8 +12,6 @@ value. If the script stores the result of TIME instead, the interpretation stops
 nothing.
 """
 
-from __future__ import annotations
-
 import random
 import re
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence

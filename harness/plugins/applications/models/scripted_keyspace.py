@@ -7,8 +7,6 @@ reply. The rest of the script is taken from its trace. Without a trace, every ke
 write becomes unknown.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, Final
 

@@ -12,8 +12,6 @@ Their arguments are (b"GET", 1) and (b"SET", 2, None): an integer is an index in
 a computed value. So the script can write only KEYS[2], whatever GET returns.
 """
 
-from __future__ import annotations
-
 import re
 from collections import Counter
 from collections.abc import Iterator, Sequence

@@ -3,8 +3,6 @@
 This is enough to detect a value that was never written, without knowing the server's state.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Sequence
 from typing import Any, Final
 

@@ -9,8 +9,6 @@ For example, if `XADD s * f v` returned 5-0, the engine executes `XADD s 5-0 f v
 so reveals a violation, if the model's stream already has the id 5-0 or a later one.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any, Final, NamedTuple

@@ -14,8 +14,6 @@ XAUTOCLAIM that depended on idle times. In `Group.consumers`, `DURABLE` marks th
 creation was replicated; a failover may legitimately forget the others.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Final
 

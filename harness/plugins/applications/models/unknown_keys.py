@@ -4,8 +4,6 @@ Any reply is accepted for such a key. The key becomes known again when a command
 regardless of its value, or when a reply shows the whole value.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any, Final
 

@@ -3,8 +3,6 @@
 Most writes change only part of a value, so this shows how much of a write survives later writes.
 """
 
-from __future__ import annotations
-
 from collections import Counter, deque
 from collections.abc import Hashable, Iterable, Mapping
 from typing import Any, Final

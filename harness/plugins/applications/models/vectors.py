@@ -7,8 +7,6 @@ A `VectorSet` has the field `format` for its dimension and options, `v` + elemen
 it was sent, and `a` + element for each element's attributes.
 """
 
-from __future__ import annotations
-
 import math
 import struct
 from collections.abc import Sequence

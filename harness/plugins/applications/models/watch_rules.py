@@ -8,8 +8,6 @@ The tables follow Redis 7.0, and tests compare them with that server. A later ve
 more writes as changes only aborts more often.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from typing import Any, Final
 

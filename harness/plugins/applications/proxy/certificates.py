@@ -4,8 +4,6 @@ Each run has its own CA, whose key is never written to disk. Applications trust 
 that are named in the environment variables of their runtimes.
 """
 
-from __future__ import annotations
-
 import datetime
 import os
 import ssl

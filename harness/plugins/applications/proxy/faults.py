@@ -1,7 +1,5 @@
 """The faults that the fault proxy applies only to the connections of applications under test."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import asdict, dataclass
 from typing import NamedTuple, Protocol, runtime_checkable

@@ -6,8 +6,6 @@ Two sources show the attempts, both without privileges: the table of sockets lis
 waiting, and the listener's count of dropped packets reveals those that ended between two polls.
 """
 
-from __future__ import annotations
-
 import asyncio
 import socket
 import sys

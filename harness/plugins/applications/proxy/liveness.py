@@ -5,8 +5,6 @@ after its start. An open port would accept and then reset connections, which cli
 differently from a refusal. So the applications' ports also follow the server's own port.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Iterable
 from typing import Final

@@ -7,8 +7,6 @@ Run as a script, this module enters the namespace and executes a program. It sta
 of the application, so it imports only the standard library.
 """
 
-from __future__ import annotations
-
 import ctypes
 import os
 import signal

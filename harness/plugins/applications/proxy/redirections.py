@@ -14,8 +14,6 @@ For example, if the proxy for 10.0.0.2:6379 listens on 127.0.0.1:7002, the reply
 10.0.0.2:6379` becomes `-MOVED 42 127.0.0.1:7002`.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable
 from typing import Final

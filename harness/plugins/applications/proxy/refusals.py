@@ -11,8 +11,6 @@ instead, on Linux, with a socket filter that selects only the closed port:
 Unless every attempt is observed, the recording marks when the port closes and reopens.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import ctypes

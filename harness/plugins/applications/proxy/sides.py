@@ -5,8 +5,6 @@ affects them alike. A split blocks single connections, by the process that opene
 connections of a test that controls the faults, and those of unidentified processes, are on no side.
 """
 
-from __future__ import annotations
-
 import os
 import re
 from collections import Counter

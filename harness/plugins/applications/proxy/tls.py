@@ -3,8 +3,6 @@
 Each TLS connection is relayed to one end of a socket pair. The proxy uses the other end.
 """
 
-from __future__ import annotations
-
 import asyncio
 import socket
 import ssl

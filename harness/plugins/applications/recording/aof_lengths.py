@@ -10,8 +10,6 @@ files of the next. Redis counts its rewrites from 7.0 on, which is also when INF
 several sections.
 """
 
-from __future__ import annotations
-
 import math
 from collections import defaultdict
 from collections.abc import Mapping

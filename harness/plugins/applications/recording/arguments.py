@@ -5,8 +5,6 @@ a suffix `#n` that links it to its entry in the `ScriptRegistry`. Long arguments
 become references to the recording file (see `values`).
 """
 
-from __future__ import annotations
-
 import math
 from typing import Any
 

@@ -5,8 +5,6 @@ For each command, `refusals` decides whether the server rejected it, `key_usage`
 known, `scope` completes their keys, and `ordering` groups the keys.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Sequence
 from itertools import chain, count

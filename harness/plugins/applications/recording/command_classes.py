@@ -1,7 +1,5 @@
 """The classes of commands that the recorder distinguishes, derived from the command table."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from harness.redis.command_table import COMMANDS, DATABASE_WRITES, SCRIPTS, CommandTable

@@ -1,7 +1,5 @@
 """Shrinks an application's history: in memory by interning, on disk by dropping long values."""
 
-from __future__ import annotations
-
 import contextlib
 import hashlib
 import os

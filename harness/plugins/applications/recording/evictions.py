@@ -5,8 +5,6 @@ therefore unknown between a counter's last sample and the first sample of its su
 name may lead to different processes over time, and several names to one process.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Container, Iterator
 from typing import Final, NamedTuple
 

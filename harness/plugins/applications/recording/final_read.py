@@ -13,8 +13,6 @@ Key names come from the recording, because missing keys matter most. If scripts 
 names, KEYS adds the keys that exist.
 """
 
-from __future__ import annotations
-
 import socket
 import time
 from collections.abc import Container, Generator, Iterable, Iterator, Mapping, Sequence

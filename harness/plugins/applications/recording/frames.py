@@ -8,8 +8,6 @@ A packet capture (pcap) would leave it to the reader to reassemble the stream an
 truncated by a kill. JSON lines are a poor fit for long binary values.
 """
 
-from __future__ import annotations
-
 import os
 import struct
 from collections.abc import Iterator

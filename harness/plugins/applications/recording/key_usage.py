@@ -5,8 +5,6 @@ the keys of other commands. A script's keys come from its trace if MONITOR obser
 otherwise from the keys that the call declares.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from itertools import pairwise
 from typing import Final, NamedTuple

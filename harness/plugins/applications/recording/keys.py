@@ -4,8 +4,6 @@ Keys that one command, transaction or script used form a group, because only the
 explains the replies. Union-find builds the groups in nearly constant time per command.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any, Final
 

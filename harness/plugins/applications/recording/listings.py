@@ -5,8 +5,6 @@ that existed at some time in between. It is therefore treated as one read that s
 iteration. The server keeps no iteration state, so any connection can continue with the cursor.
 """
 
-from __future__ import annotations
-
 from typing import Any, Final
 
 import msgspec

@@ -5,8 +5,6 @@ beyond the budget are omitted, and the run reports that. Otherwise the kernel co
 harness, and there would be no verdict at all.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from harness.plugins.applications.recording.frames import REPLY, REQUEST, Batch

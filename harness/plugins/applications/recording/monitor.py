@@ -13,8 +13,6 @@ line shows that the script has ended.
     +1700000000.000300 [0 127.0.0.1:5001] "GET" "n"
 """
 
-from __future__ import annotations
-
 import re
 from collections import deque
 from collections.abc import Iterable, Iterator, Mapping, Sequence

@@ -6,8 +6,6 @@ which replies the application received. With a streaming check, most operations 
 they are read and are not collected (`sampling`).
 """
 
-from __future__ import annotations
-
 import math
 from collections import Counter, deque
 from collections.abc import Callable, Iterable, Mapping, Sequence

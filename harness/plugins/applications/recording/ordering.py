@@ -3,8 +3,6 @@
 There are too many operations to store each as two events, so the events are generated lazily.
 """
 
-from __future__ import annotations
-
 import heapq
 from bisect import bisect_left, bisect_right
 from collections import Counter

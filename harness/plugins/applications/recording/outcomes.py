@@ -4,8 +4,6 @@ An operation is `ok` if the server executed it, even if the result is an error t
 predict. It is `fail` if it certainly had no effect, and `info` if it may have had one.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final
 

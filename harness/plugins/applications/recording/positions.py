@@ -10,8 +10,6 @@ so it has the history `a` of n1 up to offset 500. A write that n1 executed betwe
 and 540 is not in that history.
 """
 
-from __future__ import annotations
-
 import math
 import re
 from collections.abc import Callable, Mapping, Sequence

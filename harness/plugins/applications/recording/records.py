@@ -4,8 +4,6 @@ Operations are checked by key. A *pseudo-key* takes the place of a key for an op
 are unknown, or that uses none.
 """
 
-from __future__ import annotations
-
 from typing import Any, Final
 
 import msgspec

@@ -4,8 +4,6 @@ An error alone does not prove that. A script may write and then fail with any er
 move some of its keys, and the behavior of a module's command is unknown.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from typing import Final

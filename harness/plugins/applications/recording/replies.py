@@ -4,8 +4,6 @@ Equal long replies share one object. A client that polls a list mostly gets the 
 elements each time; they are parsed and stored once.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Mapping, Sequence
 from sys import intern

@@ -11,8 +11,6 @@ reply `1`. That is not an error that refuses CLIENT REPLY, so the first two comm
 without a reply, and the reply belongs to the GET.
 """
 
-from __future__ import annotations
-
 import re
 from collections import deque
 from collections.abc import Callable, Sequence

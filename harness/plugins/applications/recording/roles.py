@@ -10,8 +10,6 @@ connects to a primary just before its replacement and is never notified. Its rea
 primary reads.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left, bisect_right
 from collections.abc import Callable, Mapping, Sequence
 from typing import Final

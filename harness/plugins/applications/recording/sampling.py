@@ -14,8 +14,6 @@ Each check declares in checks.toml what the sample must keep for it (`CheckDefin
 A uniform sample is added for the report's plots and for measuring latency.
 """
 
-from __future__ import annotations
-
 import math
 import re
 from bisect import bisect_right

@@ -4,8 +4,6 @@ This analysis needs the complete recording. An argument of an unknown command ma
 first used later, and the set of databases and the sources of all scripts are known only at the end.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Sequence
 from typing import Any

@@ -4,8 +4,6 @@ Applications send a script once and then refer to it by its SHA-1, so the source
 across connections. The record of a single call is defined in `history.script_events`.
 """
 
-from __future__ import annotations
-
 import hashlib
 import re
 from collections.abc import Container, Iterable, Mapping, Sequence

@@ -1,7 +1,5 @@
 """The interface through which recording asks a model of the server about commands."""
 
-from __future__ import annotations
-
 from collections.abc import Container, Sequence
 from typing import Any, Protocol
 

@@ -4,8 +4,6 @@
 MULTI and WATCH, and passes single commands and complete transactions to its listener.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from typing import Final, NamedTuple, Protocol
 

@@ -8,8 +8,6 @@ The modification time of the file therefore has to identify exactly one observed
 counts its snapshots from 7.0 on.
 """
 
-from __future__ import annotations
-
 import math
 from collections import defaultdict
 from collections.abc import Mapping

@@ -6,8 +6,6 @@ exhaust memory. A long argument is therefore represented by its file position an
 its bytes are read again if they are needed.
 """
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Callable, Container, Mapping, Sequence
 from pathlib import Path

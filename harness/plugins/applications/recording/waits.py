@@ -16,8 +16,6 @@ A WAIT in a transaction or script does not block and does not cover the writes a
 ignored.
 """
 
-from __future__ import annotations
-
 import math
 from array import array
 from bisect import bisect_left

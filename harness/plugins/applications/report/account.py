@@ -1,7 +1,5 @@
 """The table of an application's writes and queued items, by what became of them."""
 
-from __future__ import annotations
-
 from typing import Any, Final
 
 import msgspec

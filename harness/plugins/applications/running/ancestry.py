@@ -4,8 +4,6 @@ A node remembers only its previous replication id. The probes on the application
 a primary that received no write, so without these samples a chain of failovers could have a gap.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from typing import Final

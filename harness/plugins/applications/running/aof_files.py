@@ -5,8 +5,6 @@ lengthens the file. So the files are measured just before each start. A server t
 ends in an incomplete command, so a length counts only if those bytes are unchanged after loading.
 """
 
-from __future__ import annotations
-
 import time
 from shlex import quote
 from typing import Final, NamedTuple

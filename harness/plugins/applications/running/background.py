@@ -1,7 +1,5 @@
 """Tasks that run alongside the user's program: fault injection and progress reports."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from typing import Final

@@ -11,8 +11,6 @@ MONITOR would show every command, but may halve a server's throughput. Keyspace 
 require a server setting.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import math

@@ -7,8 +7,6 @@ after the run. They are paused while the harness reads the initial and the final
 runs this module to release them, however the run ends.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import secrets

@@ -5,8 +5,6 @@ each restart, and would miss its first commands. For the same reason they list t
 the address of a new container is known only after the container may have connected.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Collection, Mapping
 from ipaddress import IPv4Address, IPv4Interface

@@ -1,7 +1,5 @@
 """Detects pre-existing keys and foreign clients on servers that the run did not start."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 from collections import Counter

@@ -1,7 +1,5 @@
 """Sends the final read of each key to the primary of its shard, and retries failed reads."""
 
-from __future__ import annotations
-
 import itertools
 import socket
 import time

@@ -6,8 +6,6 @@ therefore holds the first large request until the observer has disconnected; `in
 the sizes. The servers' counters reveal unrecorded writes in that time; see `started_servers`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

@@ -5,8 +5,6 @@ partition that only outlasts the failover is often over by then. Whether the app
 split is known only at the injection, so the plan cannot include this time.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from msgspec import Struct

@@ -6,8 +6,6 @@ reader of the replication stream, it does not count as a replica for WAIT or min
 MONITOR's order only speeds up the search for a valid order, and never proves a violation.
 """
 
-from __future__ import annotations
-
 import contextlib
 import select
 import socket

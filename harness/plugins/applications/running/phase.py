@@ -10,8 +10,6 @@ client never recovered. An application that must pass therefore keeps running fo
 observation period. With --for, it also keeps running until a failover that is due has been tested.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import AsyncIterator

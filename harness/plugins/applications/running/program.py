@@ -1,7 +1,5 @@
 """Starts a user's Redis application or driver without the addresses of other databases."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import Final

@@ -1,7 +1,5 @@
 """Measures when the snapshot that a restarted node loads was written."""
 
-from __future__ import annotations
-
 import time
 from shlex import quote
 from typing import Final

@@ -5,8 +5,6 @@ connection of each write. Where MONITOR is missing or was interrupted, the serve
 reveal a surplus. They are also polled before each fault, because a killed server loses them.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from typing import Final
 

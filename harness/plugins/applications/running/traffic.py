@@ -5,8 +5,6 @@ that the conversion takes no CPU time from them. The harness's own events are bu
 and everything is written in time order, even if the run is interrupted.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import gc

@@ -4,8 +4,6 @@ A server's counters do not show who wrote. But clients that also write while the
 running are unrelated to it. If they change the application's keys, the replies reveal that.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from typing import Final
 

@@ -1,7 +1,5 @@
 """The environment variables through which an application finds the database."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Mapping, Sequence
 from dataclasses import replace

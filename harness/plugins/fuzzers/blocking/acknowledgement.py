@@ -4,8 +4,6 @@ A paused replica stops applying the replication stream. If it resumes while the 
 acknowledgement concerns all of them. If it stays paused, its offset proves which writes it lacks.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from harness.plugins.fuzzers.blocking.records import (

@@ -1,7 +1,5 @@
 """Generates the scenarios of the workload `blocking`."""
 
-from __future__ import annotations
-
 import itertools
 import random
 from collections.abc import Sequence

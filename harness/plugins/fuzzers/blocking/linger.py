@@ -4,8 +4,6 @@ Everything is observed on that node, so lost writes and stale topologies do not 
 the flushes and pauses of concurrent scenarios.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import itertools

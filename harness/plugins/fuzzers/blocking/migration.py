@@ -7,8 +7,6 @@ Only the last shard receives slots. Only its primary then raises its config epoc
 migrations cause no epoch collision, which could return a slot to its source.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from typing import Any, Final, NamedTuple

@@ -5,8 +5,6 @@ space-separated arguments, in which `@a` is the scenario's key `a`. An error rep
 are in ms on the server's clock, so that a slow client or network cannot cause a violation.
 """
 
-from __future__ import annotations
-
 from typing import Any, Final, Literal, NamedTuple
 
 import msgspec

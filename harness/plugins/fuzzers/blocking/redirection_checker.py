@@ -4,8 +4,6 @@ Each rule compares a node's replies with the state that this node reported, so t
 if writes are lost or nodes disagree.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from harness.account.faults import Faults

@@ -4,8 +4,6 @@ Versions differ in the order in which they handle several ready keys, so the mod
 order that explains the replies. Only the clients of one key must be served in order of arrival.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from typing import Any, NamedTuple
 

@@ -1,7 +1,5 @@
 """The connections and keys of one scenario of the workload `blocking`."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from typing import Any, Final
 

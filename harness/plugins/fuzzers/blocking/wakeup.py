@@ -8,8 +8,6 @@ shadow keys show the effect of the change alone, so the checker needs no model o
 commands. The shadow of a key that expires is deleted instead, which must be equivalent.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import re

@@ -4,8 +4,6 @@ A scenario stays on one primary and on unbroken connections, so these rules hold
 or restarts lose writes. `harness.plugins.fuzzers.blocking.wakeup` explains the shadow keys.
 """
 
-from __future__ import annotations
-
 import operator
 import re
 from collections.abc import Iterator

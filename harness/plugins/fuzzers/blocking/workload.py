@@ -4,8 +4,6 @@ Worker 0 runs the scenarios that flush, swap, pause or migrate, one at a time. A
 keep clients waiting for the run's faults.
 """
 
-from __future__ import annotations
-
 import asyncio
 import random
 import re

@@ -1,7 +1,5 @@
 """Checks the replies to arbitrary Redis commands against a model of the server's version."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Hashable, Iterable, Iterator, Sequence
 from functools import partial
 from typing import Any, Protocol

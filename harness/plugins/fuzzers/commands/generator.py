@@ -1,7 +1,5 @@
 """Selects random calls with a model: most have an effect, and some are extreme or invalid."""
 
-from __future__ import annotations
-
 import math
 import random
 import sys

@@ -1,7 +1,5 @@
 """Names the command behind a wrong reply, so that a hunt separates bugs in different commands."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from harness.checkers.findings import nodes_of

@@ -10,8 +10,6 @@ the whole history therefore yields a linearization of the remaining operations, 
 them is a real violation.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Hashable, Iterable, Sequence
 

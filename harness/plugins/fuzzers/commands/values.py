@@ -4,8 +4,6 @@ Arguments from fixed pools rarely match anything: an LINSERT whose pivot is in n
 So each kind of data has its own keys, and the generator can take arguments from their contents.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Final, Protocol

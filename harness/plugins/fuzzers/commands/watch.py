@@ -5,8 +5,6 @@ must then abort, whatever other clients do. If the client only reads the key, EX
 only if the key still has the value that was read.
 """
 
-from __future__ import annotations
-
 import asyncio
 import random
 from collections.abc import Callable, Sequence

@@ -6,8 +6,6 @@ SIGMOD 2024, section 7): commands from the engine's specification with biased ar
 keys of one slot, and every reply checked for linearizability.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Mapping, Sequence
 from functools import lru_cache, partial

@@ -5,8 +5,6 @@ connection. That is resolved here, so that the search in `scenario_search` treat
 one action.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any, Final, Literal, NamedTuple
 

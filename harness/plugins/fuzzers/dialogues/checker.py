@@ -8,8 +8,6 @@ available. And until the first fault other than slow fsync, a blocked client tha
 must not consume an element.
 """
 
-from __future__ import annotations
-
 import contextlib
 from bisect import bisect_left
 from collections import Counter

@@ -5,8 +5,6 @@ waiting for an unresponsive connection, because the replies on the other connect
 most informative. `Step.line` is the name of the connection on which a step is sent.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import math

@@ -1,7 +1,5 @@
 """Models how a FLUSHALL in one multi-connection scenario may delete the keys of the others."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 

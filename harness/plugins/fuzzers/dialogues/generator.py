@@ -13,8 +13,6 @@ For example, connection `b` watches a key, `a` renames that key, and 1 ms later 
 transaction and `c` reads the key. `Step.line` is the name of a step's connection.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Mapping, Sequence
 from typing import Any, Final, NamedTuple

@@ -4,8 +4,6 @@ The invocation holds [number, steps] and the completion [number, transcript]. Al
 the same short key names, because history lines are limited in length.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any, Final, Literal
 

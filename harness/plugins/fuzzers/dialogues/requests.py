@@ -4,8 +4,6 @@ A dialogue as a whole shows neither: it pauses on purpose, and succeeds even if 
 all its writes.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from typing import Any, Final
 

@@ -18,8 +18,6 @@ everything that it reflects is durable: the point of each write is then its comm
 A scenario is short and mostly sequential, so a depth-first search with memoization is enough.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import Any, Final, NamedTuple
 

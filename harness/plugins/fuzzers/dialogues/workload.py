@@ -10,8 +10,6 @@ dialogues. FLUSHALL deletes the data that the final audit compares. A script wit
 primaries of earlier releases a long lease, which prevents failovers for seconds.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any, Final

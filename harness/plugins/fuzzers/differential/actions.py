@@ -1,7 +1,5 @@
 """The replayable steps of a round, and their notation for redis-cli."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Final, Literal

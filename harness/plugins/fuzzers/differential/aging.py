@@ -4,8 +4,6 @@ A server registers values with its timers, and each way to create a value must d
 reads delete expired data themselves, so random commands would hide a missing registration.
 """
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import re

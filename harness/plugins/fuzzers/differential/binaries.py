@@ -3,8 +3,6 @@
 A replay on the same process would not do, because hash order is fixed when a process starts.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Awaitable, Callable, Container, Sequence
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """Derives the verdicts of the workload `differential` from its recorded events."""
 
-from __future__ import annotations
-
 import re
 from collections import Counter
 from collections.abc import Mapping, Sequence

@@ -1,7 +1,5 @@
 """Compares a primary with a replica at the same position, and a state with its reloaded copy."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import Counter
 from collections.abc import Sequence

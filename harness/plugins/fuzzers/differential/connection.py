@@ -3,8 +3,6 @@
 `RedisConnection` awaits each reply separately, which costs more than the server's own work.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import re

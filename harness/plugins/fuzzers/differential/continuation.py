@@ -4,8 +4,6 @@ Reads do not show all of a value, such as its indexes and caches. So the same co
 on one server, once with actions that replace the values with their copies.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import random

@@ -6,8 +6,6 @@ key's expiry or lookup, which any command triggers. A difference in tracking nam
 mode, and any other title names its command.
 """
 
-from __future__ import annotations
-
 import contextlib
 import functools
 import re

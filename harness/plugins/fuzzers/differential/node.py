@@ -1,7 +1,5 @@
 """The connections to one server, and the execution of actions on them."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Sequence
 from itertools import groupby
 from typing import Any, Final, NamedTuple

@@ -1,7 +1,5 @@
 """Compares the run's own nodes with their files, which faults and cluster mode have shaped."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import AsyncIterator, Sequence
 from typing import Final

@@ -1,7 +1,5 @@
 """The ways to make a server replace its data with a serialized copy of that data."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Mapping, Set
 from typing import Final, NamedTuple

@@ -5,8 +5,6 @@ each write are read back, so a mismatch names the responsible command.
 Keys whose contents may have diverged are deleted on both sides, and the comparison continues.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import re

@@ -4,8 +4,6 @@ These are the limits of the model; two binaries need no rules (`variation.py`). 
 but error messages, the order of sets, the notation of fractions and the passing of time do not.
 """
 
-from __future__ import annotations
-
 import math
 import re
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """Plans a round: generated commands, mixed with pauses, blocked clients and server events."""
 
-from __future__ import annotations
-
 import difflib
 import random
 from collections import Counter, defaultdict

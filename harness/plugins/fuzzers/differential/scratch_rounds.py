@@ -1,7 +1,5 @@
 """One round on the scratch servers, with all comparisons that the server supports."""
 
-from __future__ import annotations
-
 import random
 from itertools import chain, cycle
 from typing import Final

@@ -4,8 +4,6 @@ No fault reaches these servers, so their behaviour can be replayed. They may als
 their data without disturbing the run.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import re

@@ -1,7 +1,5 @@
 """The state of one differential run: its shards, its scratch servers and its findings."""
 
-from __future__ import annotations
-
 import asyncio
 import math
 from collections import Counter

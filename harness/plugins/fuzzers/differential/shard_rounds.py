@@ -1,7 +1,5 @@
 """The rounds on one shard of the run's own nodes, which faults may disturb at any time."""
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 import random

@@ -1,7 +1,5 @@
 """Minimizes the actions that lead to a mismatch, by replaying smaller candidates."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Iterator, Sequence
 from typing import Final
 

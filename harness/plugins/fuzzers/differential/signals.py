@@ -5,8 +5,6 @@ WATCH on the key must abort, a tracking client must receive an invalidation, and
 receive a keyspace notification. A blocked client must be served once its command would succeed.
 """
 
-from __future__ import annotations
-
 import re
 import zlib
 from collections.abc import Iterator, Sequence

@@ -1,7 +1,5 @@
 """Executes the cases of the sweep in batches, with every comparison that the server supports."""
 
-from __future__ import annotations
-
 import contextlib
 import random
 from collections import Counter, defaultdict, deque

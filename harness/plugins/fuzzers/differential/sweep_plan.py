@@ -1,7 +1,5 @@
 """Decides which part of the sweep a run tries, and for how long."""
 
-from __future__ import annotations
-
 import math
 import re
 from typing import Final, NamedTuple

@@ -4,8 +4,6 @@ Marks delimit the parts of a long pipeline. Equal parts are therefore never pars
 unfinished or extra reply displaces no other reply.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import functools

@@ -1,7 +1,5 @@
 """Turns observed mismatches into findings: replays, shrinks and deduplicates them."""
 
-from __future__ import annotations
-
 import asyncio
 import math
 from collections import Counter, deque

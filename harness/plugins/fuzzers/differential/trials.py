@@ -1,7 +1,5 @@
 """Executes actions and comparisons on the scratch servers, for new rounds and for replays."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Sequence
 from itertools import groupby

@@ -5,8 +5,6 @@ choices, hash order and clocks are recognized because they vary. If both sides r
 a property that n instances of each have returned differs with a probability of at most 2 / 4^n.
 """
 
-from __future__ import annotations
-
 import math
 import re
 from collections.abc import Callable, Iterator, Sequence

@@ -1,7 +1,5 @@
 """Summarizes a mismatch for a reader who does not know how servers are compared."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final
 

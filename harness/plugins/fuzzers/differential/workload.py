@@ -3,8 +3,6 @@
 This module connects the rounds of the comparison to the phases and the history of a run.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import random

@@ -4,8 +4,6 @@ No value makes a correct server allocate much memory or block: a size is either 
 that the server must reject or clamp it.
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Callable, Mapping, Sequence
 from functools import cache

@@ -1,7 +1,5 @@
 """Reads the syntax of commands from a server's COMMAND DOCS and COMMAND INFO."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any
 

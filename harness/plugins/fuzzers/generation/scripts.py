@@ -1,7 +1,5 @@
 """Lua scripts and functions that execute the commands in their arguments."""
 
-from __future__ import annotations
-
 import hashlib
 import random
 from collections.abc import Sequence

@@ -3,8 +3,6 @@
 Values come second because they may depend on later options, as in `ZRANGE key [a [c BYLEX`.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Sequence
 from typing import Final

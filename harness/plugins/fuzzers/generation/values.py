@@ -1,7 +1,5 @@
 """The pools of values, and the interface through which a workload describes its data."""
 
-from __future__ import annotations
-
 import random
 from abc import ABC, abstractmethod
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """Makes a hunt's later runs avoid the commands and events of bugs that are already minimized."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from msgspec.structs import replace

@@ -1,7 +1,5 @@
 """Divides the sweep of the workload `differential` among the runs of a hunt."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Collection, Iterable
 from typing import Final

@@ -1,7 +1,5 @@
 """Sends single operations to chosen nodes, and repeats attempts until the recovery deadline."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import AsyncIterator, Hashable, Mapping

@@ -6,8 +6,6 @@ so its reads stay out of the history. Followers may also refuse reads, if all of
 served any in the run. A node of a sharded store may refuse the keys that other nodes serve.
 """
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Sequence
 from dataclasses import dataclass, field

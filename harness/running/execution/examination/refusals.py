@@ -1,7 +1,5 @@
 """Recognizes the replies by which the nodes of a sharded store refuse the keys of other nodes."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Collection, Hashable
 from functools import cached_property

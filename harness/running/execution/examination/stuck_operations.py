@@ -5,8 +5,6 @@ But an error can also be an ordinary reply, such as the mismatch of a compare-an
 counts as ordinary if that kind of operation later succeeded on the same key at the same node.
 """
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from collections.abc import Sequence
 from typing import Final, NamedTuple

@@ -4,8 +4,6 @@ The write goes to an unused key, where it can be neither a duplicate nor a no-op
 comparison and audit, and stays out of the history, so no other check has to know about it.
 """
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 from collections.abc import Callable, Iterator

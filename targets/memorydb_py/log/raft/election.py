@@ -19,8 +19,6 @@ had them: only for a log that is at least as up to date. The rule also applies t
 itself, so as a candidate it needs the votes of both other AZs.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Sequence
 from typing import Literal

@@ -5,8 +5,6 @@ base, the last trimmed record. Unlike Raft's InstallSnapshot this transfers no d
 database nodes restore their own snapshots.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import NamedTuple
 

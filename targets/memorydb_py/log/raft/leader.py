@@ -6,8 +6,6 @@ Ongaro's dissertation). A new leader therefore appends a no-op record immediatel
 decides which AZs count towards the quorum.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 

@@ -10,8 +10,6 @@ readmit the wiped AZ by themselves.
 The set of three AZs is fixed, so Raft's membership changes are not needed.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Protocol
 

@@ -14,8 +14,6 @@ The load is heavy if a record is as large as a batch of many writes, or if small
 arriving at a high rate.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterable
 

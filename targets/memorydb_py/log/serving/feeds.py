@@ -5,8 +5,6 @@ full, so a slow node costs no memory. A stream also yields to the event loop aft
 fast reader never fills its socket, and its backlog would otherwise delay Raft's heartbeats.
 """
 
-from __future__ import annotations
-
 import asyncio
 
 from targets.memorydb_py.log.messages import ENTRIES, EntriesReply, Follow, Record, Trimmed

@@ -4,8 +4,6 @@ Each node announces its address and its shard's primary and slots. A primary use
 reply to WAIT.
 """
 
-from __future__ import annotations
-
 from targets.memorydb_py.log.interface import NodeInfo
 from targets.memorydb_py.log.messages import (
     DISCONNECTED_POSITION,

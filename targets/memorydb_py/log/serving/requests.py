@@ -1,7 +1,5 @@
 """The requests that the leader of a log serves: conditional appends, and reads of the tail."""
 
-from __future__ import annotations
-
 from collections import deque
 from typing import NamedTuple
 

@@ -1,7 +1,5 @@
 """The connection and last reported status of each AZ, as a node's log client sees them."""
 
-from __future__ import annotations
-
 from targets.memorydb_py.log.messages import Message
 from targets.memorydb_py.log.wire import Connection
 

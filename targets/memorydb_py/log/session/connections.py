@@ -1,7 +1,5 @@
 """A node's connections to the AZs, and the dispatch of incoming messages."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 from collections.abc import Sequence

@@ -6,8 +6,6 @@ AZs therefore report in their heartbeats whether they are fresh (in contact with
 node streams only from a fresh AZ.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Sequence
 
 from harness.points import sometimes

@@ -1,7 +1,5 @@
 """What a node learns about other nodes through the AZs: announcements and applied positions."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Mapping, Sequence
 
 from targets.memorydb_py.log.interface import NodeInfo

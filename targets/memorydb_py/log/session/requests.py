@@ -5,8 +5,6 @@ appending it under a new id could duplicate it. The client therefore resends the
 the same id, to each new leader until it receives a reply.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterator, Sequence
 from typing import NamedTuple

@@ -1,7 +1,5 @@
 """Tracks whether the disk accepts writes. An AZ with a failing disk cannot store or lead."""
 
-from __future__ import annotations
-
 from harness.host import Disk
 
 PROBE_FILE = "probe"

@@ -9,8 +9,6 @@ A broken last record of format 2 counts as torn only if it is cut short or ends 
 single flipped bit explains that. Any other broken record sets the store aside, unconverted.
 """
 
-from __future__ import annotations
-
 import struct
 import zlib
 from collections.abc import Iterator, Sequence

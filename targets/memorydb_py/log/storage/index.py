@@ -5,8 +5,6 @@ per record); one object per record would take several times as much. The newest 
 cached in full, because they are sent to followers and nodes right after they are written.
 """
 
-from __future__ import annotations
-
 from array import array
 from bisect import bisect_left
 from collections.abc import Callable, Mapping, Sequence

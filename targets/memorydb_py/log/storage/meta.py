@@ -12,8 +12,6 @@ would mistake all format 3 records for a torn write. The nils make that release 
 instead.
 """
 
-from __future__ import annotations
-
 import asyncio
 import zlib
 from typing import Any

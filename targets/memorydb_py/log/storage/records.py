@@ -7,8 +7,6 @@ lacks that byte. A single flipped bit cannot turn the byte into zero, which is h
 distinguishes corruption from a torn write.
 """
 
-from __future__ import annotations
-
 import struct
 import zlib
 from typing import NamedTuple

@@ -15,8 +15,6 @@ of TigerBeetle's redundant header. `lost` is durable before any record changes, 
 next startup repeats or continues the recovery.
 """
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Sequence
 

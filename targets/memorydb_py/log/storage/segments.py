@@ -10,8 +10,6 @@ new file is added to the list before it is written, and partial data is truncate
 append.
 """
 
-from __future__ import annotations
-
 import contextlib
 import re
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """Authenticates clients, enforces ACL rules, and records failures for ACL LOG."""
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable
 from dataclasses import dataclass

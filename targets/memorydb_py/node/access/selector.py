@@ -1,7 +1,5 @@
 """ACL selectors. A user may run a command if any one of its selectors allows it."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from typing import Any, Literal, NamedTuple
 

@@ -1,7 +1,5 @@
 """The ACL users of a node. Passwords are stored only as SHA-256 hashes."""
 
-from __future__ import annotations
-
 import hashlib
 import hmac
 import re

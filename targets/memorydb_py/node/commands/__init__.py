@@ -5,8 +5,6 @@
 modules are named after their commands.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from harness.redis.version import Version

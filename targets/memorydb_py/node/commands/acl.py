@@ -1,7 +1,5 @@
 """The ACL command, which manages the users of a node. `node.access` implements the rules."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any
 

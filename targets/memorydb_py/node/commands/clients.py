@@ -1,7 +1,5 @@
 """The CLIENT subcommands that list, name, pause, unblock and close client connections."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 

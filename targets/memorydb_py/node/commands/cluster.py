@@ -1,7 +1,5 @@
 """The CLUSTER subcommands that report the topology and the keys of a slot."""
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Callable, Collection
 from functools import wraps

@@ -1,7 +1,5 @@
 """COMMAND: the commands of the server, with their arity, flags, keys and documentation."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any
 

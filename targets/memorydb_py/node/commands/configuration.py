@@ -1,7 +1,5 @@
 """CONFIG: the parameters of a node, some of which can be changed at run time."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import replace
 

@@ -1,7 +1,5 @@
 """Commands that change the state of a connection: AUTH, HELLO, RESET, MULTI, WATCH and others."""
 
-from __future__ import annotations
-
 from harness.redis.resp import OK, BadSyntax, Command, Error, Map, Simple
 from targets.engine.parsing import integer, quote_for_error
 from targets.engine.table import ALL

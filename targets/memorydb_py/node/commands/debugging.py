@@ -1,7 +1,5 @@
 """The DEBUG DIGEST command, with which tests and the harness compare nodes' data."""
 
-from __future__ import annotations
-
 from harness.redis.resp import Command, Error, Simple
 from targets.engine.protocol import DigestEngine
 from targets.memorydb_py.node.commands.table import Commands, add_container, may_be_slow

@@ -1,7 +1,5 @@
 """INFO: the state and the statistics of a node."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Sequence
 from typing import Any

@@ -1,7 +1,5 @@
 """CLUSTER MIGRATESLOTS and related commands, with the syntax and errors of Valkey 9."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from harness.redis.resp import OK, BadSyntax, Command, Error, Map

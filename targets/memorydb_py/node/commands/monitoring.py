@@ -1,7 +1,5 @@
 """SLOWLOG, LATENCY and MONITOR, which report the data collected in `node.activity`."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from harness.redis.resp import OK, Command, Error, Map

@@ -1,7 +1,5 @@
 """WAIT, ROLE, FAILOVER and SHUTDOWN: the commands about replicas and the lease."""
 
-from __future__ import annotations
-
 from functools import lru_cache
 
 from harness.redis.resp import OK, BadSyntax, Command, Encoded, Error, encode

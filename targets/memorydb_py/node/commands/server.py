@@ -1,7 +1,5 @@
 """MEMORY and minor server commands such as LASTSAVE. The engine implements MEMORY USAGE."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from harness.redis.resp import OK, Command, Double, Error, Map, Simple

@@ -1,7 +1,5 @@
 """SUBSCRIBE and its variants, and PUBSUB."""
 
-from __future__ import annotations
-
 import asyncio
 
 from harness.redis.globs import matches_glob

@@ -1,7 +1,5 @@
 """Helpers for registering the commands that a node handles itself, outside the engine."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Iterable
 from functools import wraps

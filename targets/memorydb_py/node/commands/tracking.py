@@ -1,7 +1,5 @@
 """CLIENT TRACKING and related commands. `node.caches` sends the invalidation messages."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from itertools import combinations, product
 

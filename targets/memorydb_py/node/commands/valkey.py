@@ -1,7 +1,5 @@
 """Node commands that Valkey 8 has but Redis 7.0 lacks."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from harness.redis.resp import OK, BadSyntax, Command, Error

@@ -11,8 +11,6 @@ What new primaries do after a crash depends on the last durable entry:
   back, the source appends `Closed` first.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Mapping, Sequence
 from functools import partial

@@ -20,8 +20,6 @@ For example, while the keys `a` and `b` migrate, the source's log might receive:
     Closed        the target serves the slots and no longer needs this log
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterable, Mapping, Sequence
 from functools import partial

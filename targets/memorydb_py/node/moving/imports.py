@@ -1,7 +1,5 @@
 """The target of a slot migration: follows the source's log until it owns the slots."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import ChainMap
 from collections.abc import Callable

@@ -4,8 +4,6 @@ CLUSTER GETSLOTMIGRATIONS reports the status. The helpers run tasks, append log 
 time for big keys.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Coroutine, Sequence
 from dataclasses import dataclass

@@ -4,8 +4,6 @@ Commands on other keys are redirected, or wait while the ownership of their slot
 Nodes announce the primary of their shard, its slots, and the slots that it is migrating.
 """
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Collection, Mapping, Sequence
 from typing import Any, Protocol

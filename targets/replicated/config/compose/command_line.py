@@ -4,8 +4,6 @@ The grammar only resembles a shell's. It has no comments and no line continuatio
 escapes within double quotes, and the first unquoted operator ends the command.
 """
 
-from __future__ import annotations
-
 import re
 from typing import Final, NamedTuple
 

@@ -1,7 +1,5 @@
 """Assigns the services of a Compose file their roles: primary, replica or Sentinel."""
 
-from __future__ import annotations
-
 import glob
 import os
 import re

@@ -1,7 +1,5 @@
 """Reads `.env` and the files of `env_file` as Compose does, which differs from other readers."""
 
-from __future__ import annotations
-
 import re
 from collections import ChainMap
 from collections.abc import Iterator, Mapping

@@ -1,7 +1,5 @@
 """A service of a Compose file that runs a server or a Sentinel."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from dataclasses import dataclass, field
 from typing import Final, Literal

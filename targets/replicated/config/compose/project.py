@@ -4,8 +4,6 @@ That covers `.env`, `env_file`, `extends`, and the override file beside a file w
 No library does this without Docker, and a test compares the result with Compose itself.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import posixpath

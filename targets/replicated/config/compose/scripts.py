@@ -1,7 +1,5 @@
 """Splits a shell script into statements and words. It executes nothing, and follows no branch."""
 
-from __future__ import annotations
-
 import re
 import shlex
 from collections.abc import Iterator, Mapping, Sequence

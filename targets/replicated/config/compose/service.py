@@ -1,7 +1,5 @@
 """Finds how the container of a Compose service starts its server, and which files it sees."""
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 import os

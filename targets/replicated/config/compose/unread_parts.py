@@ -4,8 +4,6 @@ Each list here says what is irrelevant. Anything else is reported, so a new key 
 unusual statement cannot be ignored by mistake.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import posixpath

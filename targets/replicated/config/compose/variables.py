@@ -1,7 +1,5 @@
 """Substitutes variables as Compose does."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 from typing import Final

@@ -1,7 +1,5 @@
 """Test databases that run as background daemons, used through the command line."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import json

@@ -1,7 +1,5 @@
 """Tests on-demand fault injection, with requests that arrive or are cancelled at any time."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 from functools import partial

@@ -4,8 +4,6 @@ The tests play the daemon's part. They change its state at the moment when a com
 or begins to wait, so no outcome depends on timing.
 """
 
-from __future__ import annotations
-
 import fcntl
 import os
 from pathlib import Path

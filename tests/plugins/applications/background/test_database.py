@@ -1,7 +1,5 @@
 """The database that the pytest plugin provides: errors, and clean-up when pytest is killed."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

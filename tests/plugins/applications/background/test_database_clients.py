@@ -1,7 +1,5 @@
 """Cluster and Sentinel clients can discover and reach the nodes of a `Database`."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Parsing of requested faults, such as `kill primary`."""
 
-from __future__ import annotations
-
 import random
 from typing import Any
 

@@ -1,7 +1,5 @@
 """How the pytest fixtures heal faults, isolate tests, and report faults that cannot work."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 import time

@@ -1,7 +1,5 @@
 """Tests authentication and request validation in the HTTP API of a test database."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """`harness up` and the fixture's database, for described clusters and for other protocols."""
 
-from __future__ import annotations
-
 import json
 import shutil
 import socket

@@ -1,7 +1,5 @@
 """Records an application on replicated servers whose failover loses writes, and checks it."""
 
-from __future__ import annotations
-
 import random
 
 from msgspec.structs import replace

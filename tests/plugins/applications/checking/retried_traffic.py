@@ -6,8 +6,6 @@ seeds than the test does:
     python -m tests.plugins.applications.checking.retried_traffic FIRST COUNT
 """
 
-from __future__ import annotations
-
 import random
 import sys
 import tempfile

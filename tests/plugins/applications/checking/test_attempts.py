@@ -1,7 +1,5 @@
 """`--max-unavailable` counts the time in which an application tried and failed, not idle time."""
 
-from __future__ import annotations
-
 import math
 import random
 from collections.abc import Sequence

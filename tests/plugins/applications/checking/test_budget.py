@@ -1,7 +1,5 @@
 """An exhausted budget causes no wrong verdict, and exact positions need no budget."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests the checkers that run on an application's recorded commands."""
 
-from __future__ import annotations
-
 import random
 from itertools import accumulate
 from types import SimpleNamespace

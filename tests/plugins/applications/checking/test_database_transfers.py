@@ -4,8 +4,6 @@ The model does not follow a value into another database, so it reports these wri
 Positions decide whether they were lost.
 """
 
-from __future__ import annotations
-
 import copy
 import random
 

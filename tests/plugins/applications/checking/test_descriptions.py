@@ -1,7 +1,5 @@
 """Tests that violations are described by their effect on the application, not as raw bytes."""
 
-from __future__ import annotations
-
 import random
 from typing import Any
 

@@ -4,8 +4,6 @@ Every lost write that changed data counts, unless it is superseded: it expired, 
 replaced it, or the lost writes cancel out, before any reply contradicted it.
 """
 
-from __future__ import annotations
-
 import random
 from typing import Any
 

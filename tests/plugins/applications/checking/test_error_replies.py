@@ -1,7 +1,5 @@
 """Tests that refused writes make a run unknown, and that routine errors do not."""
 
-from __future__ import annotations
-
 import shlex
 import sys
 

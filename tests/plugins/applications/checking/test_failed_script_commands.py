@@ -1,7 +1,5 @@
 """A command that fails inside a script has no effect, although the script's trace shows it."""
 
-from __future__ import annotations
-
 import pytest
 
 from harness.plugins.applications.models.recorded import RecordedCommands

@@ -4,8 +4,6 @@ A failover loses a suffix of the old primary's writes. Positions show where the 
 without them, one cut must explain all keys. A term is the period in which one node is the primary.
 """
 
-from __future__ import annotations
-
 import random
 from typing import Any
 

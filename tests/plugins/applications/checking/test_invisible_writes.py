@@ -1,7 +1,5 @@
 """Tests which commands can be lost without contradicting any read of a history."""
 
-from __future__ import annotations
-
 import pytest
 
 from harness.plugins.applications.checking.invisible_writes import InvisibleWrites

@@ -1,7 +1,5 @@
 """Tests `--write-concern`, `--may-lose`, `--must-keep` and `--max-loss` on recorded failovers."""
 
-from __future__ import annotations
-
 import random
 from collections import Counter, defaultdict
 from dataclasses import dataclass

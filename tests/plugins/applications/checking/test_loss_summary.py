@@ -1,7 +1,5 @@
 """Tests the summary that groups an application's lost writes by primary and key pattern."""
 
-from __future__ import annotations
-
 import pytest
 
 from harness.history.events import (

@@ -1,7 +1,5 @@
 """Tests that positions order concurrent pipelines without a search."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

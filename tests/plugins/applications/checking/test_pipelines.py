@@ -1,7 +1,5 @@
 """Tests that the pipelined commands of one connection must take effect in the order sent."""
 
-from __future__ import annotations
-
 import random
 from itertools import count
 from typing import Any

@@ -4,8 +4,6 @@ The servers execute random commands of concurrent clients, fail over, restart an
 primaries. The recording has the probes that the proxy would send.
 """
 
-from __future__ import annotations
-
 import random
 
 import pytest

@@ -3,8 +3,6 @@
 For example, LLEN predicts the reply to LPUSH.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 from hypothesis import given

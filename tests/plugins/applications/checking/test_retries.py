@@ -1,7 +1,5 @@
 """Tests that the retry of a write without a reply is detected, however often the write is sent."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

@@ -1,7 +1,5 @@
 """Tests that each check gives the same result for a sample as for the whole recording."""
 
-from __future__ import annotations
-
 import random
 from types import SimpleNamespace
 

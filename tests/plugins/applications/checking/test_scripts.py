@@ -1,7 +1,5 @@
 """Tests the checks of Lua scripts whose results depend on the server's time, IDs or ordering."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

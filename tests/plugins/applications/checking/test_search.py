@@ -3,8 +3,6 @@
 Also tests writes whose reply the server sent but the application never received.
 """
 
-from __future__ import annotations
-
 import pytest
 
 from harness.checkers.verdict import UNKNOWN

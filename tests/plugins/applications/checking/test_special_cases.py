@@ -1,7 +1,5 @@
 """Each test shows the wrong or unknown verdict that one special case of `checking/` prevents."""
 
-from __future__ import annotations
-
 import pytest
 
 from harness.checkers.verdict import UNKNOWN

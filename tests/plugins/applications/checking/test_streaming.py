@@ -4,8 +4,6 @@ The streaming check verifies most keys of a large recording in one pass, without
 operations.
 """
 
-from __future__ import annotations
-
 import io
 import random
 import shlex

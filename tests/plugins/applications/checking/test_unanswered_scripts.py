@@ -1,7 +1,5 @@
 """A killed primary leaves a pipeline of unanswered scripts that may write any key."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

@@ -3,8 +3,6 @@
 Positions decide each case. Without them, a case is unknown if the replies cannot decide it.
 """
 
-from __future__ import annotations
-
 import random
 
 import pytest

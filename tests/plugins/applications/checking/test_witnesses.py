@@ -1,7 +1,5 @@
 """Tests that every excused write has a witness, and that a false witness excuses nothing."""
 
-from __future__ import annotations
-
 from collections import Counter
 
 import pytest

@@ -1,7 +1,5 @@
 """Compares the account of writes with the ground truth of simulated servers."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

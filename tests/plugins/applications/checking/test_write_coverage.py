@@ -4,8 +4,6 @@ A write is at risk if a fault, such as a failover soon after the write, could ha
 histories have no positions, so only later replies can show that such a write survived.
 """
 
-from __future__ import annotations
-
 import random
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Tests the order of evidence: what the model lacks never overrides a position."""
 
-from __future__ import annotations
-
 import pytest
 
 from harness.checkers.verdict import UNKNOWN

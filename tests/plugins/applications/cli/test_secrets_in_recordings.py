@@ -1,7 +1,5 @@
 """A secret that an application stores is replaced with a digest, and the verdict stays the same."""
 
-from __future__ import annotations
-
 import base64
 import re
 import shlex

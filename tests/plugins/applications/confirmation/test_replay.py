@@ -1,7 +1,5 @@
 """Tests that counterexamples are confirmed by replaying them on a fault-free server."""
 
-from __future__ import annotations
-
 import shlex
 import sys
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Workloads that run through a client library, using built-in or user-supplied driver programs."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

@@ -1,7 +1,5 @@
 """The arguments and histories of the faults that act on applications: `command` and `half-open`."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 from pathlib import Path

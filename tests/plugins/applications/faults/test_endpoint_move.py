@@ -1,7 +1,5 @@
 """`endpoint-move` leads new connections to the new primary, and leaves open ones on the old."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 from types import SimpleNamespace

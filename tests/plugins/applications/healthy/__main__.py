@@ -7,8 +7,6 @@ if every run has results, and no finding affects an application's result. Redis 
 failovers, so the database's verdicts are only counted.
 """
 
-from __future__ import annotations
-
 import argparse
 import shutil
 import sys

@@ -6,8 +6,6 @@ Each program keeps its own ledger, and exits with 0 only if it finished every jo
 recover from broken connections, but assume that the database loses no writes.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import sys

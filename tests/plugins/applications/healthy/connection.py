@@ -1,7 +1,5 @@
 """A redis-py client that is configured for production: timeouts, back-off and failover handling."""
 
-from __future__ import annotations
-
 import os
 import threading
 import time

@@ -8,8 +8,6 @@ No phase has a time limit that can expire during an outage. Such a consumer has 
 a consumer that died, and is a known false positive; see docs/reference/client-failures.md.
 """
 
-from __future__ import annotations
-
 import itertools
 import os
 import random

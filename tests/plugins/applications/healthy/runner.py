@@ -1,7 +1,5 @@
 """Runs a healthy program under faults. The seed determines the program, target and faults."""
 
-from __future__ import annotations
-
 import json
 import random
 import shlex

@@ -1,7 +1,5 @@
 """No finding affects the result of a program that handles faults correctly."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Builds scripted recordings of locks, with processes and the traces of scripts."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from types import SimpleNamespace
 

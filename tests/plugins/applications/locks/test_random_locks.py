@@ -1,7 +1,5 @@
 """Compares the overlaps in random recordings with those that the clients' own ledgers show."""
 
-from __future__ import annotations
-
 import heapq
 import itertools
 import math

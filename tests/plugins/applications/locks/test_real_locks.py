@@ -1,7 +1,5 @@
 """Compares the check with the ledgers of real locks on both sides of a partition."""
 
-from __future__ import annotations
-
 import shlex
 import shutil
 import sys

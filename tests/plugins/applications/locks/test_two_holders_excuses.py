@@ -1,7 +1,5 @@
 """Each row is a lock that n1 grants to `a` at 1 s, and that n2 grants to `b` at 3 s."""
 
-from __future__ import annotations
-
 import pytest
 
 from harness.history.events import Evicted, EvictionPeriod

@@ -4,8 +4,6 @@ The model must accept every correct reply, even when other replies are missing, 
 lost write in the final read.
 """
 
-from __future__ import annotations
-
 import random
 import re
 import time

@@ -1,7 +1,5 @@
 """Tests how the model interprets the Lua scripts that an application sends."""
 
-from __future__ import annotations
-
 import pytest
 
 from harness.plugins.applications.models.recorded import RecordedCommands

@@ -6,8 +6,6 @@ Program number i has the seed `--seed` + i, so `--programs 1 --seed S` repeats o
 code is 0 if no run is invalid and at least 95 % are valid.
 """
 
-from __future__ import annotations
-
 import argparse
 import shutil
 import sys

@@ -6,8 +6,6 @@ It spreads the program over SECONDS, and prints each command with its reply. It 
 standard library, so that it starts quickly and no driver changes or retries a command.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import socket

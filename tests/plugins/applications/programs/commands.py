@@ -7,8 +7,6 @@ Values that exist only at run time are placeholders, which the client fills in: 
 are the Unix time N milliseconds from now, and `<dump>` is the last payload that DUMP returned.
 """
 
-from __future__ import annotations
-
 import random
 import struct
 from collections.abc import Iterator, Mapping, Sequence

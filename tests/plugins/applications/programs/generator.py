@@ -4,8 +4,6 @@ Each program uses only a few data types, so that its commands often use the same
 depends only on the seed and on the server's COMMAND DOCS.
 """
 
-from __future__ import annotations
-
 import hashlib
 import random
 from collections.abc import Iterator, Mapping

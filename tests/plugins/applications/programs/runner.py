@@ -1,7 +1,5 @@
 """Checks a generated program as an `--application` run."""
 
-from __future__ import annotations
-
 import shlex
 import sys
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Generated programs are reproducible, cover the documented syntax, and run on real servers."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Iterator
 from pathlib import Path

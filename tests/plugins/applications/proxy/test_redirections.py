@@ -4,8 +4,6 @@ Redirections and topology replies must lead an application back to the harness' 
 of its traffic is recorded.
 """
 
-from __future__ import annotations
-
 import contextlib
 import sys
 from collections.abc import Callable, Iterator

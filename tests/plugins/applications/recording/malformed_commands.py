@@ -3,8 +3,6 @@
 It writes only the three keys of `SETUP`, and fails if the server accepts one of the commands.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import socket

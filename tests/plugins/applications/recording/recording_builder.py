@@ -1,7 +1,5 @@
 """Builds recording files (`traffic.bin`) from requests and replies that a test specifies."""
 
-from __future__ import annotations
-
 from harness.plugins.applications.models.recorded import RecordedCommands
 from harness.plugins.applications.recording import frames
 from harness.plugins.applications.recording.frames import Frame

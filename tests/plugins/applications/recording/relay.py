@@ -4,8 +4,6 @@ The proxy is slow and simple, and shares no code with the harness's recorder. It
 clients and servers therefore also check the specification of the file format.
 """
 
-from __future__ import annotations
-
 import contextlib
 import socket
 import threading

@@ -1,7 +1,5 @@
 """The summary of the clients' activity is bounded, has no values, and survives any command."""
 
-from __future__ import annotations
-
 import msgspec
 import pytest
 

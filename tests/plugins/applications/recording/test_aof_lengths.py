@@ -1,7 +1,5 @@
 """Tests the comparison of AOF lengths across rewrites."""
 
-from __future__ import annotations
-
 import pytest
 
 from harness.plugins.applications.recording.aof_lengths import AofLengths, NodeStart

@@ -3,8 +3,6 @@
 If the command did not have to block, it must be served from the first non-empty key.
 """
 
-from __future__ import annotations
-
 import pytest
 
 from tests.plugins.applications.recording.recording_builder import Tape, bulk

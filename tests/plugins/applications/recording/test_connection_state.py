@@ -1,7 +1,5 @@
 """Connection state follows the server's replies, also where the server refuses a command."""
 
-from __future__ import annotations
-
 import socket
 
 import pytest

@@ -3,8 +3,6 @@
 It handles keys of every type.
 """
 
-from __future__ import annotations
-
 import asyncio
 import socket
 from collections.abc import Callable

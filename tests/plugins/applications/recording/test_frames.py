@@ -1,7 +1,5 @@
 """A recording file is read back as it was written, even if it was truncated."""
 
-from __future__ import annotations
-
 import io
 import random
 import re

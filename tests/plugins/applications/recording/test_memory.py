@@ -1,7 +1,5 @@
 """Checking a recording uses bounded memory, however much the application sends."""
 
-from __future__ import annotations
-
 import pytest
 
 from harness.history.files import encode, read_history

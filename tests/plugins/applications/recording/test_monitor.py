@@ -1,7 +1,5 @@
 """MONITOR output is matched to recorded commands, and an uncertain match is never used."""
 
-from __future__ import annotations
-
 import io
 from types import SimpleNamespace
 

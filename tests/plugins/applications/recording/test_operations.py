@@ -1,7 +1,5 @@
 """Conversion of recorded requests and replies to the operations of a history."""
 
-from __future__ import annotations
-
 import hashlib
 
 import pytest

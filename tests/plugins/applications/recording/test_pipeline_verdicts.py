@@ -1,7 +1,5 @@
 """From recorded traffic to verdicts: pipelines that overlap with other connections."""
 
-from __future__ import annotations
-
 import hashlib
 
 import pytest

@@ -1,7 +1,5 @@
 """The recorder stores only the changed lines of a probe's reply, and the reader loses nothing."""
 
-from __future__ import annotations
-
 import random
 import socket
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The Python command engine reproduces a real Redis' recorded replies to redis-py."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

@@ -1,7 +1,5 @@
 """A command that the server refused has no effect on a recording, whatever its arguments."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import shlex

@@ -1,7 +1,5 @@
 """Each command is matched to its own reply, despite push messages and suppressed replies."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st

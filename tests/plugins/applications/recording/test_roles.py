@@ -1,7 +1,5 @@
 """A script counts as a replica's read only if nothing suggests that its node was a primary."""
 
-from __future__ import annotations
-
 import pytest
 
 from harness.history.events import NodeRole

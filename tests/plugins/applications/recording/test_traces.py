@@ -3,8 +3,6 @@
 A trace is the list of commands that a script executed, as MONITOR shows them.
 """
 
-from __future__ import annotations
-
 import json
 import random
 

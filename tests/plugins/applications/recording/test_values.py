@@ -1,7 +1,5 @@
 """Long values are stored as digests, unless a command depends on their content."""
 
-from __future__ import annotations
-
 import pytest
 
 from harness.errors import HistoryError

@@ -1,7 +1,5 @@
 """From recorded traffic to verdicts: a correct server causes no false positives."""
 
-from __future__ import annotations
-
 import tempfile
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Tests which writes a WAIT or WAITAOF leaves unconfirmed."""
 
-from __future__ import annotations
-
 import pytest
 
 from harness.redis.client import parse_concern

@@ -1,7 +1,5 @@
 """Measures the AOF that a restarted server loads, although it deletes expired keys at once."""
 
-from __future__ import annotations
-
 import asyncio
 import sys
 import time

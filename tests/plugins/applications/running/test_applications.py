@@ -1,7 +1,5 @@
 """Starting, stopping and reporting on a user's application that serves as the workload."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

@@ -1,7 +1,5 @@
 """Detecting commands that servers executed but the recorder did not see."""
 
-from __future__ import annotations
-
 import asyncio
 import math
 import socket

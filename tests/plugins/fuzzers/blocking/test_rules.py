@@ -1,7 +1,5 @@
 """Tests the rules of the workload `blocking` on written-out results."""
 
-from __future__ import annotations
-
 import random
 from typing import Any
 

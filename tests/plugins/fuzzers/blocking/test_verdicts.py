@@ -1,7 +1,5 @@
 """Tests which scenarios of the workload `blocking` are generated, checked and counted."""
 
-from __future__ import annotations
-
 import random
 from typing import Any
 

@@ -3,8 +3,6 @@
 The model of each server version must predict every reply.
 """
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 

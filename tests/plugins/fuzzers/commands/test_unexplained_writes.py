@@ -1,7 +1,5 @@
 """A reply that the model cannot explain does not cause a linearizability violation."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Sequence
 from typing import Any

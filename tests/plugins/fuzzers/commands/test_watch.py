@@ -4,8 +4,6 @@ The operation sends a command, watches that command's key, and runs a transactio
 may run only if the key is still as the first command left it.
 """
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Tests the `commands` workload: command generation, classification and bug detection."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 from collections.abc import Callable, Sequence

@@ -1,7 +1,5 @@
 """Scripted multi-connection scenarios: the replies that one server can and cannot return."""
 
-from __future__ import annotations
-
 import msgspec
 import pytest
 

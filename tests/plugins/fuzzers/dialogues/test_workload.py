@@ -3,8 +3,6 @@
 Correct servers must pass, and deliberate bugs must be detected.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import random

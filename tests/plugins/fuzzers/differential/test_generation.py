@@ -1,7 +1,5 @@
 """Tests that generated commands are safe, reproducible and mostly valid."""
 
-from __future__ import annotations
-
 import random
 import socket
 from collections import Counter

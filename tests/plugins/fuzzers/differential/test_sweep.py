@@ -1,7 +1,5 @@
 """The cases of the sweep, and their execution on servers with planted defects."""
 
-from __future__ import annotations
-
 import asyncio
 import math
 import random

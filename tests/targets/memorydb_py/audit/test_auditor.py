@@ -1,7 +1,5 @@
 """Tests that the final audit reports nodes and snapshots that differ from a log replay."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Collection, Mapping
 from pathlib import Path

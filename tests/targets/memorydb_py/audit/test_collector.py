@@ -1,7 +1,5 @@
 """Tests merging and comparing the log replicas' copies of a log while they are trimmed."""
 
-from __future__ import annotations
-
 import pytest
 
 from targets.memorydb_py.audit.collector import Copies

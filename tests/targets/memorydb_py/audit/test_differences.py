@@ -1,7 +1,5 @@
 """Tests finding and describing keys that differ between a log replay and a node's data."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

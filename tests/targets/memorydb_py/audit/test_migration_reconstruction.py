@@ -1,7 +1,5 @@
 """Tests reconstructing slot migrations from the logs of two shards."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 import pytest

@@ -1,7 +1,5 @@
 """A disk wrapper that fails a range of calls and then works again."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Collection
 from typing import Any

@@ -1,7 +1,5 @@
 """Tests that connections to the transaction log must authenticate with the shared secret."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any, ClassVar
 

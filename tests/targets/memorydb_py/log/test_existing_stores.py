@@ -2,8 +2,6 @@
 and leaves them unchanged.
 """
 
-from __future__ import annotations
-
 import asyncio
 import zlib
 from collections.abc import Callable, Mapping

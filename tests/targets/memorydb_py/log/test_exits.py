@@ -3,8 +3,6 @@
 This includes SystemExit from a message handler, which uvloop would swallow in a callback.
 """
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from pathlib import Path

@@ -7,8 +7,6 @@ If the disk fails during startup, the process exits with code 1 and one line tha
 and the folder.
 """
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import itertools

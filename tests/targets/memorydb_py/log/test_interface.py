@@ -1,7 +1,5 @@
 """Tests the guarantees of the log interface, on which nodes rely in any implementation."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 

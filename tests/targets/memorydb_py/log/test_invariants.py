@@ -4,8 +4,6 @@ Each case mutates an expression in the source code, and runs a log under scripte
 process detects the violation.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import itertools

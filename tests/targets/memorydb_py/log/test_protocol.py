@@ -1,7 +1,5 @@
 """The replication protocol of the log under faults; see docs/design/transaction-log.md."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import itertools

@@ -1,7 +1,5 @@
 """`keep_connected` replaces a lost or silent connection, but not one whose process was paused."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 

@@ -3,8 +3,6 @@
 Damage must never lose an acknowledged record, and a torn write must never block the log.
 """
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import random

@@ -1,7 +1,5 @@
 """Tests that overlapping operations keep a log replica's memory and disk consistent."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 from collections.abc import Awaitable

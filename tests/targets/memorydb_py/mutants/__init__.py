@@ -1,7 +1,5 @@
 """Mutants of the reference MemoryDB: deliberate defects that a named test must detect."""
 
-from __future__ import annotations
-
 from tests.targets.memorydb_py.mutants import log, node, servers, snapshots
 from tests.targets.memorydb_py.mutants.mutant import Mutant
 

@@ -1,7 +1,5 @@
 """Mutants of the transaction log."""
 
-from __future__ import annotations
-
 from tests.targets.memorydb_py.mutants.mutant import Mutant
 
 INTERFACE = "log/test_interface.py"

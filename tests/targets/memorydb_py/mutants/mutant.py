@@ -1,7 +1,5 @@
 """The definition of a mutant, for mutation testing of the MemoryDB reference."""
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 

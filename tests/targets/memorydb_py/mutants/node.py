@@ -1,7 +1,5 @@
 """Mutants of a MemoryDB node: delayed replies, leases, elections, replicas and scripts."""
 
-from __future__ import annotations
-
 from tests.targets.memorydb_py.mutants.mutant import Mutant
 
 WRITES = "node/test_writes.py"

@@ -1,7 +1,5 @@
 """Mutants of the components that a node builds on: client sessions, the engine and clocks."""
 
-from __future__ import annotations
-
 from tests.targets.memorydb_py.mutants.mutant import Mutant
 
 WRITES = "node/test_writes.py"

@@ -1,7 +1,5 @@
 """Mutants of snapshots and of the snapshotter."""
 
-from __future__ import annotations
-
 from tests.targets.memorydb_py.mutants.mutant import Mutant
 
 TRIMMING = "snapshots/test_trimming.py"

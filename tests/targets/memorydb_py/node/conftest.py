@@ -1,7 +1,5 @@
 """Fails any node test that leaves an exception unretrieved."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests ACL enforcement against a live Redis 7.0."""
 
-from __future__ import annotations
-
 import random
 import shlex
 

@@ -1,7 +1,5 @@
 """ACL LOAD, compared with live servers, and the commands that Amazon MemoryDB restricts."""
 
-from __future__ import annotations
-
 import contextlib
 import time
 

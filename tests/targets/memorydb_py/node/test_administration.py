@@ -1,7 +1,5 @@
 """Administrative commands: CONFIG, INFO, CLIENT, HELP."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any
 

@@ -5,8 +5,6 @@ awaitables. The tests depend on two rules: the node and its `Shard` object make 
 time, and they check after each call that the node's role has not changed.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
 

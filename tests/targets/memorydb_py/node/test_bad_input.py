@@ -1,8 +1,6 @@
 """Invalid input to a node gets a clear error or a closed connection, and does not affect other
 clients."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import random

@@ -1,7 +1,5 @@
 """Compares the replies to blocked clients whose keys change with those of a live Redis 7.0."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import shlex

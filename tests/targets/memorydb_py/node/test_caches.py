@@ -1,7 +1,5 @@
 """Tests CLIENT TRACKING: client caches never retain a value that a committed write has replaced."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 

@@ -1,7 +1,5 @@
 """Blocking reads of streams, and pub/sub."""
 
-from __future__ import annotations
-
 import asyncio
 
 import hiredis

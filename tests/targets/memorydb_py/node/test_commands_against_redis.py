@@ -4,8 +4,6 @@ The command tables must match, and so must every reply that does not depend on t
 state.
 """
 
-from __future__ import annotations
-
 import shlex
 from typing import Any
 

@@ -1,7 +1,5 @@
 """A batch waits for the writes of many concurrent clients, but never for a few clients."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 from unittest.mock import Mock

@@ -1,7 +1,5 @@
 """A demoted primary keeps its data if, and only if, that data is a committed prefix of the log."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 from unittest import mock

@@ -1,7 +1,5 @@
 """Tests that a node exits and names the invariant when it detects a violation."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from typing import Any

@@ -1,8 +1,6 @@
 """Leases and elections: at most one node serves, a demoted primary discards uncommitted writes, and
 the shard recovers."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import random

@@ -1,7 +1,5 @@
 """The log positions in INFO replication identify exactly the writes that survive a failover."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

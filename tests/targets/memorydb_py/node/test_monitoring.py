@@ -1,7 +1,5 @@
 """Tests command statistics, SLOWLOG, MONITOR, keyspace notifications and CLIENT PAUSE."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -1,7 +1,5 @@
 """Replicas, expiry, redirects and sessions."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 from typing import Any

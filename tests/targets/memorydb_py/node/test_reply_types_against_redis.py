@@ -1,7 +1,5 @@
 """Compares the wire types of all administrative replies with a live Redis 7.0 in cluster mode."""
 
-from __future__ import annotations
-
 import io
 import shlex
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Tests Redis functions, which are replicated like data, and long-running scripts."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests time slicing: a busy client must not starve other clients or lease renewal."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any
 

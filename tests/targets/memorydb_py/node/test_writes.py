@@ -1,7 +1,5 @@
 """A primary's replies to reads and writes, and when they are sent."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 from collections.abc import Collection

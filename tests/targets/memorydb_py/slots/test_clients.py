@@ -1,7 +1,5 @@
 """Tests that slot migration affects only the latency of third-party cluster clients."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import shutil

@@ -1,7 +1,5 @@
 """Compares CLUSTER MIGRATESLOTS with Valkey 9: the error replies and the fields of a job."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import re

@@ -4,8 +4,6 @@ No key may be lost, duplicated or served by two shards, and exactly one shard mu
 the end.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import Counter
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """Tests the cluster topology that nodes report, including stopped nodes and migrating slots."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Tests that slot migration transfers every key to the target shard."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 

@@ -3,8 +3,6 @@
 Each test replays the sequence of events that exposed a bug, and its docstring describes that bug.
 """
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any
 

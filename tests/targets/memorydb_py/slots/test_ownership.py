@@ -1,7 +1,5 @@
 """Compares a shard's slot ownership with a simple per-slot model."""
 
-from __future__ import annotations
-
 from hypothesis import given, settings
 from hypothesis import strategies as st
 

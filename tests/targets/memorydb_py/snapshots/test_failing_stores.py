@@ -3,8 +3,6 @@
 A partial object must never be listed, and must not stay on disk permanently.
 """
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import os

@@ -1,7 +1,5 @@
 """Tests the object store that a separate process serves over the network."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 

@@ -1,7 +1,5 @@
 """Snapshots follow the log's bytes, and a large database is not snapshotted continuously."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -1,7 +1,5 @@
 """Snapshots, recovery and upgrades. Trimming is tested in test_trimming."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any
 

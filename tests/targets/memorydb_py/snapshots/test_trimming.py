@@ -1,7 +1,5 @@
 """Trimming of the log, and recovery of log replicas and nodes that lack trimmed entries."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 from typing import Any

@@ -1,7 +1,5 @@
 """`--config` reads the flags and the mounted file of a Compose file's Redis service."""
 
-from __future__ import annotations
-
 import json
 import textwrap
 from pathlib import Path

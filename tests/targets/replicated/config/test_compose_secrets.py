@@ -1,7 +1,5 @@
 """Diagnostics locate the values of `.env` and of an `env_file`, and never quote them."""
 
-from __future__ import annotations
-
 import json
 import random
 from pathlib import Path

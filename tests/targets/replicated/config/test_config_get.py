@@ -1,7 +1,5 @@
 """The saved output of CONFIG GET gives servers the settings of the server that wrote it."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 from collections.abc import Callable, Mapping

@@ -1,7 +1,5 @@
 """--config names the kind of a file that it does not read, and follows Compose's env files."""
 
-from __future__ import annotations
-
 import pytest
 
 from harness.db import TargetOptions

@@ -1,7 +1,5 @@
 """What servers and Sentinels receive of a user's files, and which lines are refused."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

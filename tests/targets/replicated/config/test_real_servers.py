@@ -1,7 +1,5 @@
 """Real servers have a production file's settings, and touch nothing that the file names."""
 
-from __future__ import annotations
-
 import contextlib
 import socket
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Whether a user's files would work without the things that the harness supplies or repairs."""
 
-from __future__ import annotations
-
 from hashlib import sha256
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Tests commands in the Python model of Redis: replies, replicated writes, and keys used."""
 
-from __future__ import annotations
-
 import random
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Simulated nodes of the Python model of Redis: replication, transactions and the AOF."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from typing import Any

@@ -1,7 +1,5 @@
 """Tests the Python model of Redis with its nodes running as local processes."""
 
-from __future__ import annotations
-
 import pytest
 
 from harness import pipeline, plan_run

@@ -1,7 +1,5 @@
 """Checks that the callers of a driver (client library) recover when the database does."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator, Sequence
 from typing import Any, Final, NamedTuple

@@ -10,8 +10,6 @@ A fixed bound in seconds would cause false positives on a busy machine, and woul
 for every kind of fault.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left, bisect_right
 from collections import Counter
 from collections.abc import Sequence

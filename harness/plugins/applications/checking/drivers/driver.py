@@ -5,8 +5,6 @@ twice, or its caller gets an incorrect result, although the database behaved cor
 returns an error is not a violation, because its caller knows that the outcome is unknown.
 """
 
-from __future__ import annotations
-
 import hashlib
 from collections import Counter
 from collections.abc import Collection, Iterable, Sequence

@@ -5,8 +5,6 @@ later state shows: a counter that is too high by exactly that amount, or a job t
 After lost writes to a key, its state proves nothing, and earlier effects may be gone.
 """
 
-from __future__ import annotations
-
 import hashlib
 from collections import Counter
 from collections.abc import Iterable, Sequence

@@ -3,8 +3,6 @@
 Such an operation is marked with those keys, so that every later execution of it drops them first.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from collections.abc import Callable, Container, Iterable, Iterator, Sequence
 from functools import cached_property

@@ -1,7 +1,5 @@
 """The operations on each key, which bound when the key vanished and which writes it held."""
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence

@@ -1,7 +1,5 @@
 """The periods in which servers evicted keys, and the assignment of vanished keys to them."""
 
-from __future__ import annotations
-
 from bisect import bisect_left, bisect_right
 from collections import Counter
 from collections.abc import Collection, Iterator, Sequence

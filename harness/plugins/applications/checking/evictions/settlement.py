@@ -5,8 +5,6 @@ remains is undetermined if its interval includes uncounted evictions, and otherw
 disappearance that is not proven for one key is charged last, and is at worst undetermined.
 """
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from collections.abc import Collection, Container, Iterable, Iterator, Sequence
 from copy import deepcopy

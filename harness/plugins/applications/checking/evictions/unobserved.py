@@ -4,8 +4,6 @@ Such an interval begins when the key was last seen intact, and ends when the key
 flushed or expires.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping
 from typing import NamedTuple
 

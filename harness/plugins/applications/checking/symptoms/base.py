@@ -1,7 +1,5 @@
 """The part that all client-side checks share: turning symptoms into a verdict."""
 
-from __future__ import annotations
-
 from abc import ABC, abstractmethod
 from collections.abc import Iterable
 from typing import Any, ClassVar, Final

@@ -1,7 +1,5 @@
 """The checks `session-state` and `connection-leak`: what a client's reconnections leave behind."""
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections.abc import Iterator
 from itertools import pairwise

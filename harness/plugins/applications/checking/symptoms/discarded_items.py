@@ -4,8 +4,6 @@ Adding a job and completing it often write the same keys, so no key pattern sepa
 ledger does: only the write that added an unreceived item is compared with the loss policy.
 """
 
-from __future__ import annotations
-
 import re
 import zlib
 from collections.abc import Callable, Iterable, Mapping, Sequence

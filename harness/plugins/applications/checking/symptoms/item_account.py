@@ -4,8 +4,6 @@ The ledger shows which items no client received. The account of writes shows whe
 retained their additions, and so whether the database or the delivery lost them.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator
 from typing import Any, Final, Literal, NamedTuple, get_args

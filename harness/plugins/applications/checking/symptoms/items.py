@@ -1,7 +1,5 @@
 """The checks `lost-items` and `duplicate-deliveries`: items that were not received exactly once."""
 
-from __future__ import annotations
-
 import re
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator

@@ -1,7 +1,5 @@
 """Determines when the database was working, so that a client is blamed only for that time."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterator, Sequence
 from typing import Final, NamedTuple

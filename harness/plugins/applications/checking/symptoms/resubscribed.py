@@ -4,8 +4,6 @@ Pub/sub delivers a message at most once, so messages that are published during a
 lost by design. They are counted, but only a subscription that stays away is a finding.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any, Final
 

@@ -5,8 +5,6 @@ could have learned of the promotion, from Sentinel or from the cluster. A client
 address cannot tell that the node behind its connection has been replaced.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterator
 from itertools import pairwise

@@ -4,8 +4,6 @@ The ledger of items measures the harm. A consumer that has finished leaves waiti
 failure also requires that a fault interrupted the consumer, or that the consumer is still blocked.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any, Final
 

@@ -1,7 +1,5 @@
 """The check `stuck`: a client keeps failing in the same way after the database has recovered."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterator
 from itertools import pairwise

@@ -1,7 +1,5 @@
 """The measurement `time-to-recover`: how long callers failed, and the client's share of that."""
 
-from __future__ import annotations
-
 from typing import Final
 
 import msgspec

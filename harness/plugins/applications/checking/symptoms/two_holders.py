@@ -1,7 +1,5 @@
 """The check `two-holders`: a lock that was granted during the lease of another holder."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterator, Mapping
 from typing import Any, Final

@@ -1,7 +1,5 @@
 """Finds the account of a key, and limits the memory of all accounts."""
 
-from __future__ import annotations
-
 import zlib
 from collections import Counter
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """Applies the commands that add items to the accounts."""
 
-from __future__ import annotations
-
 import zlib
 from functools import partial
 from typing import Final

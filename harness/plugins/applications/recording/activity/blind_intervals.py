@@ -1,7 +1,5 @@
 """Finds the intervals in which an application's attempts left no trace in the recording."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator
 from typing import Final

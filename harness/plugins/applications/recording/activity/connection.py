@@ -5,8 +5,6 @@ recording skips those with one dictionary lookup in `ConnectionActivity.skip_unt
 one command of each name is processed per node and `SAMPLE_NS`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final
 

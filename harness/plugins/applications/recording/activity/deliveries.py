@@ -1,7 +1,5 @@
 """Applies the pops and reads that hand items to clients."""
 
-from __future__ import annotations
-
 import math
 from collections import Counter, deque
 from functools import partial

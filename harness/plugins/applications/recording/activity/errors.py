@@ -1,7 +1,5 @@
 """Classifies error replies, and finds streaks of failures that a client could end by itself."""
 
-from __future__ import annotations
-
 from typing import Final, NamedTuple
 
 from harness.plugins.applications.history.client_activity import (

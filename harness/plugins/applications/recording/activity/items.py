@@ -7,8 +7,6 @@ The account can list items that the database has lost. It therefore distinguishe
 later reply showed to exist from those that were only added.
 """
 
-from __future__ import annotations
-
 import math
 from collections import Counter, OrderedDict, deque
 from collections.abc import Iterator

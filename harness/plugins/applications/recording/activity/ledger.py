@@ -5,8 +5,6 @@ item, or an acknowledgement, only when that reply is delivered. Each command the
 *receipts*, which its connection runs on delivery.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Iterator
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Finds the calls of scripts that have neither a trace nor a delivered reply."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from functools import partial
 from typing import Final

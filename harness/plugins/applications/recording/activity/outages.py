@@ -1,7 +1,5 @@
 """Finds the intervals in which callers tried to use a shard and failed."""
 
-from __future__ import annotations
-
 import math
 from bisect import bisect_right
 from collections import Counter, defaultdict

@@ -1,7 +1,5 @@
 """Passes one connection's commands to the ledger, and runs their receipts on delivery."""
 
-from __future__ import annotations
-
 import math
 from collections import deque
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """Extracts keys and payloads from the commands on queues, and from their decoded replies."""
 
-from __future__ import annotations
-
 import hashlib
 import re
 from collections.abc import Callable, Iterator, Sequence

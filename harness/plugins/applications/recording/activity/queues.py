@@ -1,7 +1,5 @@
 """Tracks when the consumers of a queue made progress, and what interrupted them."""
 
-from __future__ import annotations
-
 from typing import Final, NamedTuple
 
 import msgspec

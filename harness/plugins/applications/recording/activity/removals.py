@@ -1,7 +1,5 @@
 """Applies the commands that remove items without a pop."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Sequence
 

@@ -1,7 +1,5 @@
 """Identifies the items that scripts take, and records the queues for which that is impossible."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from functools import partial
 

@@ -6,8 +6,6 @@ too, because a failover can restore it. First deliveries show at which position 
 are, and only that position can then show a repeated delivery.
 """
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from collections.abc import Iterator, Sequence
 from typing import Any, Final, NamedTuple

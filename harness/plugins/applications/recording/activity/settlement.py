@@ -5,8 +5,6 @@ received, still stored, restored, in transit, removed, missing. A copy without e
 outcome, which leaves the key's balance short. `checking.symptoms.item_account` decides who lost it.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from collections.abc import Iterator
 

@@ -4,8 +4,6 @@ An application can recover a payload through another queue, a log or a sweep of 
 that contains the payload does not prove a recovery, but the loss is then no longer certain.
 """
 
-from __future__ import annotations
-
 import re
 from collections import defaultdict, deque
 from collections.abc import Iterator

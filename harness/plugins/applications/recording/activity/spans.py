@@ -1,7 +1,5 @@
 """Bounded collections of times and intervals, whose resolution decreases as they fill up."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from harness.account.intervals import merged

@@ -1,7 +1,5 @@
 """Applies XREAD, XREADGROUP and the claims of pending entries to the accounts."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from functools import partial
 from typing import Any

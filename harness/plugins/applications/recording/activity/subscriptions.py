@@ -1,7 +1,5 @@
 """Tracks subscriptions across connections, and counts the published messages that nobody got."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Final
 

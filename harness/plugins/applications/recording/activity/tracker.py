@@ -1,7 +1,5 @@
 """The state that all connections of a recording share, and the summary that results from it."""
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from collections.abc import Iterator, Mapping, Sequence
 from functools import partial

@@ -10,8 +10,6 @@ are three signs:
 - A connection goes on redirecting its invalidations to a broken connection.
 """
 
-from __future__ import annotations
-
 import math
 import re
 from collections import deque

@@ -1,7 +1,5 @@
 """Updates the state of one connection from its traffic, and notifies the tracker."""
 
-from __future__ import annotations
-
 import math
 from typing import Final
 

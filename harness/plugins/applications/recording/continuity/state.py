@@ -4,8 +4,6 @@ This differs from the server's view in `sessions`: a client still relies on its 
 commands until it has received the reply to EXEC.
 """
 
-from __future__ import annotations
-
 import re
 from collections import deque
 from collections.abc import Callable, Sequence

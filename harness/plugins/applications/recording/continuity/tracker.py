@@ -6,8 +6,6 @@ connection whose lost state explains it. Suspicions are decided at the end, when
 that connection ended, and whether the application also acts that way without a reconnection.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass

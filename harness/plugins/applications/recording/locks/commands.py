@@ -1,7 +1,5 @@
 """Translates commands other than scripts into their effects on locks."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final
 

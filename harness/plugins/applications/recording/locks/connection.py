@@ -1,7 +1,5 @@
 """Passes the commands of one connection to the `LockTracker`, and reports their delivery."""
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Sequence
 from typing import Any, Final

@@ -1,7 +1,5 @@
 """What a command does to a key that may be a lock. All times are in ns, on the recorder's clock."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from typing import Final, Literal
 

@@ -1,7 +1,5 @@
 """The leases on a key, and how a command changes them. Times are on the recorder's clock."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection
 from typing import Final, NamedTuple

@@ -1,7 +1,5 @@
 """Translates a call of a script into its effects on locks, from its trace or else its source."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from typing import Final
 

@@ -4,8 +4,6 @@ A trace lists a script's commands without their replies, and some runs have no t
 supplies the missing facts, such as which reply means that SET NX succeeded.
 """
 
-from __future__ import annotations
-
 import re
 from functools import lru_cache
 from typing import Final, NamedTuple

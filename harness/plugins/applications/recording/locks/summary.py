@@ -1,7 +1,5 @@
 """Decides the suspected overlaps at the end of a recording, when every release is known."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from typing import Final
 

@@ -5,8 +5,6 @@ is still in flight therefore withdraws a suspected overlap later, and an acquisi
 changes that completed while it was in flight.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Hashable, Iterable
 from itertools import takewhile
 from typing import Final

@@ -1,7 +1,5 @@
 """Builds single calls of a command: mostly valid calls on keys of the right type."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import Final
 

@@ -4,8 +4,6 @@ The full product of options, values and states has millions of cases. The sweep 
 with each state, with each other option and with each value, and each value with several states.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from itertools import chain, cycle, product
 from typing import Final, NamedTuple

@@ -3,8 +3,6 @@
 The modes are fixed, because Redis 6.2 has no COMMAND DOCS, and each mode needs a way to end it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Container, Sequence
 from typing import Final, Literal, NamedTuple, get_args
 

@@ -4,8 +4,6 @@ The random generators define both. They run here with scripted choices instead o
 so that the sweep needs no lists of its own.
 """
 
-from __future__ import annotations
-
 import random
 import re
 from collections import Counter

@@ -1,7 +1,5 @@
 """Decides which of a server's commands are safe to generate, and provides their syntax."""
 
-from __future__ import annotations
-
 import contextlib
 import re
 from collections.abc import Iterator, Sequence

@@ -1,7 +1,5 @@
 """The known states in which the sweep puts a key before it calls a command."""
 
-from __future__ import annotations
-
 from functools import cache
 from typing import Final, NamedTuple
 

@@ -3,8 +3,6 @@
 DUMP never returns these encodings, but an upgraded server finds them in its RDB file.
 """
 
-from __future__ import annotations
-
 import random
 import struct
 from collections.abc import Sequence

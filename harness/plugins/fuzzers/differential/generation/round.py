@@ -4,8 +4,6 @@ With all commands enabled, some commands keep undoing the state that other comma
 subset repeats its commands often enough to reach rare states.
 """
 
-from __future__ import annotations
-
 import random
 import re
 from collections.abc import Callable, Sequence

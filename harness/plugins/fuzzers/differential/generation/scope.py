@@ -1,7 +1,5 @@
 """The limits within which a round generates commands."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 import msgspec

@@ -1,7 +1,5 @@
 """Commands that fill keys, so that most random commands have data to work on."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from harness.plugins.fuzzers.differential.generation.old_payloads import (

@@ -1,7 +1,5 @@
 """Server settings that select encodings and code paths, without changing what commands mean."""
 
-from __future__ import annotations
-
 import random
 from typing import Final
 

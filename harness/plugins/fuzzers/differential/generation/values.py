@@ -1,7 +1,5 @@
 """The keys and values of one round. The pools are small, so that commands meet the same data."""
 
-from __future__ import annotations
-
 import random
 from collections import defaultdict
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """The recovery of a driver's callers, and their outages under `--max-unavailable`."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Sequence
 from typing import Any

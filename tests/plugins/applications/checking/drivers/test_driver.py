@@ -3,8 +3,6 @@
 Each call must take effect at most once, and must return the server's actual reply.
 """
 
-from __future__ import annotations
-
 import hashlib
 from typing import Any
 

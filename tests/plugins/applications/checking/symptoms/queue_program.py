@@ -1,7 +1,5 @@
 """A program that uses each kind of queue."""
 
-from __future__ import annotations
-
 from harness.plugins.applications.checking.analysis import Analyzer
 from harness.plugins.applications.checking.symptoms.item_account import ItemAccount
 from harness.plugins.applications.checking.symptoms.recovery import Recovery

@@ -1,7 +1,5 @@
 """Builds the recording and the events of a run from actions at given times, in seconds."""
 
-from __future__ import annotations
-
 from collections import Counter
 from types import SimpleNamespace
 

@@ -1,7 +1,5 @@
 """The check `stuck` with cached addresses and unanswered connection attempts."""
 
-from __future__ import annotations
-
 import pytest
 
 from harness.environments.fault_proxy import HANGING

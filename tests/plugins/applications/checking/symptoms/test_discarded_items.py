@@ -1,7 +1,5 @@
 """If the user names `lost-items`, it fails for the items that the database lost."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

@@ -1,7 +1,5 @@
 """`duplicate-deliveries` counts the repeated jobs however a queue pops them, or says it cannot."""
 
-from __future__ import annotations
-
 import io
 import random
 from collections import Counter

@@ -1,7 +1,5 @@
 """Random clients under random faults: a correct client never fails, and a broken client does."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

@@ -1,7 +1,5 @@
 """The account of items balances, and gives each item the outcome that it really had."""
 
-from __future__ import annotations
-
 import io
 import random
 import zlib

@@ -1,7 +1,5 @@
 """The ledger of items agrees with a simulated queue on what was lost, duplicated and left."""
 
-from __future__ import annotations
-
 import gc
 import io
 import random

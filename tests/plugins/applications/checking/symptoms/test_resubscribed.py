@@ -1,7 +1,5 @@
 """The check `resubscribed`: subscriptions that a fault ended, and the messages missed."""
 
-from __future__ import annotations
-
 import pytest
 
 from harness.plugins.applications.recording import frames

@@ -1,7 +1,5 @@
 """The check `stale-primary`: writes to a replaced primary, and whether the client could know."""
 
-from __future__ import annotations
-
 import pytest
 
 from harness.spec import Spec

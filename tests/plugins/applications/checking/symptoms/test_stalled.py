@@ -1,7 +1,5 @@
 """The check `stalled`: which consumers are proven to have stalled, and which merely stopped."""
 
-from __future__ import annotations
-
 import io
 
 import pytest

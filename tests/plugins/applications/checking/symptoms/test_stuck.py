@@ -1,7 +1,5 @@
 """The check `stuck`: which repeated failures are the client's fault."""
 
-from __future__ import annotations
-
 import hashlib
 
 import pytest

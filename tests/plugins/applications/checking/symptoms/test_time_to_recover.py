@@ -1,7 +1,5 @@
 """The outages that callers saw, and the part of them that came after the database was back."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.plugins.applications.checking.symptoms.scenario import (
