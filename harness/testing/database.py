@@ -1,0 +1,5 @@
+"""Exports the type of the pytest fixtures. Only a user's tests import this module."""
+
+from harness.plugins.applications.background.database import Database
+
+__all__ = ["Database"]
