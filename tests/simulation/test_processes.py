@@ -257,7 +257,8 @@ def test_a_distant_timer_keeps_its_remaining_time_on_a_frozen_clock() -> None:
         w.drift(w.machines["a"], -999_999)
         await asyncio.sleep(10)
         w.drift(w.machines["a"], 0)
-        await asyncio.sleep(40_000)
+        for _ in range(40):  # an hour without an event counts as a livelock
+            await asyncio.sleep(1000)
 
     w.run(main())
     assert ended == [pytest.approx(36_010, abs=0.01)]

@@ -69,7 +69,7 @@ def run_service(monkeypatch, spec, *, injects=True, heal_error=None):
         now=time.monotonic_ns,
         begin=lambda *_: None,
         tell=print,
-        parts=SimpleNamespace(plan=Plan()),
+        parts=SimpleNamespace(plan=Plan(), has_generated_plan=False),
     )
     env, service = SimpleNamespace(heard=heard), SimpleNamespace(run=program)
     asyncio.run(phase._ApplicationRun(run, env, service).run())
@@ -108,7 +108,7 @@ def run_program(spec, *, first_write_s, exits):
         return TrafficCounts(commands=1, writes=int(time.monotonic() - began >= first_write_s))
 
     run = SimpleNamespace(
-        spec=spec, faults=(), now=time.monotonic_ns, tell=print, parts=SimpleNamespace(plan=Plan())
+        spec=spec, faults=(), now=time.monotonic_ns, tell=print, parts=SimpleNamespace(plan=Plan(), has_generated_plan=False)
     )
     env, service = SimpleNamespace(heard=heard), SimpleNamespace(run=program, output_tail=list)
     asyncio.run(phase._ApplicationRun(run, env, service).run())
