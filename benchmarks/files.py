@@ -7,7 +7,7 @@
     python benchmarks/files.py --veristrong PROGRAM FOLDER [--number 0] [--peer-limit 8]
                                [--twins] [--seed 1] [--only PATTERN] [--rounds 3]
 
-Checks run sequentially, each in a new process and without the cache. Each shape of a file
+Checks run sequentially, each in a new process. Each shape of a file
 (`file_shapes.py`) and each kind of violation (`violations.py`) alternates with valid plain events,
 and its line shows the ratios of the medians. List-append transactions come from `isolation.py`;
 2,400,000 take 1 GB as JSON Lines. Needs `.[bench]`.

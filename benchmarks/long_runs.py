@@ -4,12 +4,11 @@
 
 FOLDER is a `register` run, which is copied. Without it, a run of redis-server under pauses and
 partitions is recorded first, which takes several minutes. The commands alternate, each as a new
-process with an empty history cache. The table shows medians, and their ratios to the first row.
+process. The table shows medians, and their ratios to the first row.
 `report STALE` has no stored results to reuse, so it checks the run first.
 """
 
 import argparse
-import os
 import shutil
 import subprocess
 import tempfile
@@ -41,14 +40,12 @@ def compare(run: Path, scratch: Path, rounds: int) -> None:
         "report RUN": [HARNESS, "report", run],
         "report STALE": [HARNESS, "report", run],
     }
-    os.environ["XDG_CACHE_HOME"] = str(scratch / "cache")
     # This warm-up shows the verdicts, and loads both histories into the page cache.
     codes = {name: subprocess.run(command).returncode for name, command in commands.items()}
     if not set(codes.values()) <= {0, 1, 2}:
         raise SystemExit(f"a command gave no verdict; the exit codes were {codes}")
     costs: dict[str, list[tuple[float, float]]] = {name: [] for name in commands}
     for name in [*commands] * rounds:
-        shutil.rmtree(scratch / "cache", ignore_errors=True)
         if name == "report STALE":
             (run / "results.json").unlink()
         costs[name].append(time_process(commands[name], codes[name]))

@@ -1,4 +1,4 @@
-"""Measures the CPU time and memory of whole processes, each with an empty cache."""
+"""Measures the CPU time and memory of whole processes."""
 
 import os
 import resource
@@ -38,8 +38,8 @@ def run_process(command: Sequence[str | Path], cpu_limit_s: int | None = None) -
     set_limit = None
     if cpu_limit_s is not None:
         set_limit = partial(resource.setrlimit, resource.RLIMIT_CPU, (cpu_limit_s, cpu_limit_s))
-    with tempfile.TemporaryFile("w+") as output, tempfile.TemporaryDirectory() as cache:
-        env = {**os.environ, "GOMAXPROCS": "1", "XDG_CACHE_HOME": cache}
+    with tempfile.TemporaryFile("w+") as output:
+        env = {**os.environ, "GOMAXPROCS": "1"}
         process = subprocess.Popen(
             command, stdout=output, stderr=subprocess.STDOUT, env=env, preexec_fn=set_limit
         )

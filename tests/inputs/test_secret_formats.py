@@ -13,8 +13,6 @@ import pytest
 from click.testing import CliRunner
 
 from harness.cli import check
-from harness.formats import column_cache
-from harness.history.columns import Columns
 from harness.inputs import known_secrets, secret_formats
 from harness.inputs.known_secrets import conceal, conceal_json, redactors, reveal_json
 from harness.inputs.redacted_log import RedactedLog
@@ -141,13 +139,3 @@ def test_a_history_file_is_checked_with_its_tokens_but_shown_without(tmp_path):
     texts += [zlib.decompress(base64.b64decode(each)).decode("latin-1") for each in packed]
     shown = re.sub(r'"e[AFJN][\w+/]{20,}=*"', "", "\n".join(texts))
     assert re.findall("(?i).{0,40}zq7.{0,20}", shown) == []
-
-
-@pytest.mark.parametrize("is_secret", [False, True])
-def test_a_history_with_a_token_is_not_cached(tmp_path, monkeypatch, is_secret):
-    monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path))
-    path, columns = tmp_path / "history.jsonl", Columns()
-    path.write_text("{}")
-    columns.values = [tokens(random_for(0))[0] if is_secret else "value"]
-    column_cache.save(path, [], columns, column_cache.Layout())
-    assert column_cache.cache_path_for(path).exists() is not is_secret

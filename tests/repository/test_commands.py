@@ -187,7 +187,6 @@ class PageRunner:
             "DOCKER_HOST": f"unix://{folder}/none",  # `harness doctor` queries the engine
             "TMPDIR": str(folder / "tmp"),
             "XDG_STATE_HOME": str(folder / "state"),
-            "XDG_CACHE_HOME": str(folder / "cache"),
         }
         function, descriptors = warm.shell_function()
         self._bash = stack.enter_context(
