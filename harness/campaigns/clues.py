@@ -11,7 +11,6 @@ import msgspec
 from harness.account.faults import Faults
 from harness.checkers.durability.reloaded_files import RELOAD_CHECK
 from harness.db import TARGETS
-from harness.history.event_types.differential import Mismatch, MismatchFound, command_family
 from harness.history.event_types.reloads import FileReloaded
 from harness.history.events import Crashed, Events, ReplicasCompared, RoutesSeen, SlotsRepaired
 from harness.history.operations import Pair
@@ -21,6 +20,7 @@ from harness.hunting import Precondition
 from harness.inputs.user_errors import describe_exception
 from harness.judging.checked_run import CheckedRun
 from harness.judging.violations import Violation
+from harness.plugins.fuzzers.differential.events import Mismatch, MismatchFound, command_family
 from harness.registry import load
 from harness.report.logs import MARGIN_S, process_logs
 from harness.violations import Rank

@@ -28,7 +28,6 @@ from harness.campaigns.unexpected import (
 from harness.campaigns.unused_commands import CommandWatch
 from harness.checkers.health.global_invariants import OBSERVER_CHECK
 from harness.errors import HarnessError, UsageError
-from harness.history.event_types.differential import RoundsCompared, SweepCoverage
 from harness.history.events import ProcessEnded
 from harness.history.record import LeadingViolation
 from harness.history.results import Results
@@ -38,6 +37,7 @@ from harness.judging.baseline import KnownFailure
 from harness.judging.checked_run import CheckedRun
 from harness.judging.headline import violation_headline
 from harness.judging.violations import Violation
+from harness.plugins.fuzzers.differential.events import RoundsCompared, SweepCoverage
 from harness.points import collect_marks
 from harness.results import Run
 from harness.spec import Spec

@@ -34,10 +34,10 @@ from harness.campaigns.shrinking.real_trials import ReproductionRate, can_repeat
 from harness.campaigns.shrinking.shrink import REAL_BUDGET_S, shrink
 from harness.campaigns.workers import SCHEDULER_LOST, isolated, pack, unpack
 from harness.errors import ChoiceRefused, Unreachable, UsageError
-from harness.history.event_types.differential import SWEEP_OPTION, SweepCoverage
 from harness.inputs.stored_secrets import exported_secrets, exporting
 from harness.inputs.user_errors import describe_exception
 from harness.judging.baseline import KnownFailure
+from harness.plugins.fuzzers.differential.events import SWEEP_OPTION, SweepCoverage
 from harness.plugins.fuzzers.hunts.avoidance import Avoidance, avoided_in
 from harness.plugins.fuzzers.hunts.sweep import SweepSchedule
 from harness.results import Run

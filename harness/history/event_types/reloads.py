@@ -4,7 +4,7 @@ from typing import ClassVar, Literal
 
 import msgspec
 
-from harness.history.event_types.differential import MismatchFound
+from harness.plugins.fuzzers.differential.events import MismatchFound
 
 Skip = Literal["no-file", "damaged", "first-rewrite"]
 

@@ -13,13 +13,13 @@ from typing import TYPE_CHECKING, Any, Final
 
 from msgspec.structs import replace
 
-from harness.history.event_types.differential import REPLIES, MismatchFound
 from harness.history.event_types.observations import LOGS, BlindSpot
 from harness.history.events import Alarm, Crashed, CrashKind, Doubt, Event, Events, ProcessEnded
 from harness.history.fault_table import facts_in
 from harness.history.fault_timeline import fault_spans
 from harness.history.server_logs.crash_reports import UNKNOWN_CAUSE, find_crashes
 from harness.plugins.applications.history.client_activity import ClientActivity, unobserved_attempts
+from harness.plugins.fuzzers.differential.events import REPLIES, MismatchFound
 
 if TYPE_CHECKING:
     from harness.history.record import RunRecord

@@ -7,8 +7,8 @@ from collections.abc import Iterator
 from itertools import product
 from typing import TYPE_CHECKING, Final
 
-from harness.history.event_types.differential import CONTINUED, REPLIES
 from harness.history.values.keyed_values import number_of
+from harness.plugins.fuzzers.differential.events import CONTINUED, REPLIES
 from harness.redis.history.recorded_commands import command_of, group_of
 from harness.redis.symptoms import field_ttls, replays
 from harness.redis.symptoms.logs import (

@@ -11,7 +11,6 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from harness.history.event_types.differential import REPLIES, Mismatch, RoundsCompared
 from harness.plugins.fuzzers.differential.actions import Action, name_of, quoted
 from harness.plugins.fuzzers.differential.differences import (
     REPLY,
@@ -20,6 +19,7 @@ from harness.plugins.fuzzers.differential.differences import (
     StepDifference,
     differences,
 )
+from harness.plugins.fuzzers.differential.events import REPLIES, Mismatch, RoundsCompared
 from harness.plugins.fuzzers.differential.generation.contexts import Context, contexts
 from harness.plugins.fuzzers.differential.node import Node
 from harness.plugins.fuzzers.differential.reply_rules import describe

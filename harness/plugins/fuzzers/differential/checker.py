@@ -9,7 +9,9 @@ from msgspec.structs import asdict
 
 from harness.checkers.findings import Findings
 from harness.checkers.verdict import UNKNOWN, Verdict
-from harness.history.event_types.differential import (
+from harness.history.recorded import Recorded
+from harness.history.schema.reasons import Reason
+from harness.plugins.fuzzers.differential.events import (
     CONTINUED,
     EXTRA_REPLY,
     MODEL_OF,
@@ -20,8 +22,6 @@ from harness.history.event_types.differential import (
     MismatchFound,
     RoundsCompared,
 )
-from harness.history.recorded import Recorded
-from harness.history.schema.reasons import Reason
 from harness.plugins.fuzzers.differential.wording import difference_of
 from harness.plugins.fuzzers.server_info import model_of
 from harness.redis.checkers.newer_servers import NEWER_SERVER, unproven

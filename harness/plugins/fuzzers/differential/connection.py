@@ -12,9 +12,9 @@ from typing import Any, ClassVar, Final, NamedTuple
 
 import hiredis
 
-from harness.history.event_types.differential import EXTRA_REPLY, STALLED_REPLY, UNFINISHED_REPLY
 from harness.host import Address
 from harness.inputs.credentials import Credentials
+from harness.plugins.fuzzers.differential.events import EXTRA_REPLY, STALLED_REPLY, UNFINISHED_REPLY
 from harness.redis.client.parsers import parse_error
 from harness.redis.client.support import NotSent, is_missing
 from harness.redis.command_table import BLOCKING_POPS

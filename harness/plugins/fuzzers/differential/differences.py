@@ -13,8 +13,8 @@ import textwrap
 from collections.abc import Callable, Iterator, Sequence
 from typing import Final, Literal, NamedTuple
 
-from harness.history.event_types.differential import command_family
 from harness.plugins.fuzzers.differential.actions import name_of
+from harness.plugins.fuzzers.differential.events import command_family
 from harness.plugins.fuzzers.differential.generation.contexts import NO_TOUCH, REPLY_OFF
 from harness.plugins.fuzzers.differential.reply_rules import NOTE, describe, is_error, parts_of
 from harness.plugins.fuzzers.differential.transcripts import (

@@ -13,7 +13,6 @@ from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Final, NamedTuple, Protocol
 
-from harness.history.event_types.differential import MODEL_OF, REPLIES, Mismatch, command_family
 from harness.plugins.fuzzers.differential.actions import (
     CONTROL,
     Action,
@@ -22,6 +21,7 @@ from harness.plugins.fuzzers.differential.actions import (
     quoted,
 )
 from harness.plugins.fuzzers.differential.connection import END_MARK, ExtraReply
+from harness.plugins.fuzzers.differential.events import MODEL_OF, REPLIES, Mismatch, command_family
 from harness.plugins.fuzzers.differential.node import Node
 from harness.plugins.fuzzers.differential.reply_rules import (
     ReplyDifference,

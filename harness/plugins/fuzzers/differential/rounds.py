@@ -8,7 +8,6 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from harness.errors import UsageError
-from harness.history.event_types.differential import AVOID_OPTION, REPLIES
 from harness.plugins.fuzzers.differential.actions import (
     LOCAL_WRITE,
     RESTART,
@@ -19,6 +18,7 @@ from harness.plugins.fuzzers.differential.actions import (
     name_of,
 )
 from harness.plugins.fuzzers.differential.comparisons import ComparisonOutcome
+from harness.plugins.fuzzers.differential.events import AVOID_OPTION, REPLIES
 from harness.plugins.fuzzers.differential.generation import Command, Grammar, Round, Scope, Step
 from harness.plugins.fuzzers.differential.generation.settings import choose_settings
 from harness.plugins.fuzzers.differential.replies import ReplyTotals

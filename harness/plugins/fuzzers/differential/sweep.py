@@ -6,15 +6,15 @@ from collections import Counter, defaultdict, deque
 from collections.abc import Awaitable, Callable, Sequence
 from typing import Final, NamedTuple
 
-from harness.history.event_types.differential import (
+from harness.plugins.fuzzers.differential.actions import Action, action, script_of
+from harness.plugins.fuzzers.differential.comparisons import ComparisonOutcome
+from harness.plugins.fuzzers.differential.connection import NoReply
+from harness.plugins.fuzzers.differential.events import (
     REPLIES,
     Mismatch,
     SweepCoverage,
     command_family,
 )
-from harness.plugins.fuzzers.differential.actions import Action, action, script_of
-from harness.plugins.fuzzers.differential.comparisons import ComparisonOutcome
-from harness.plugins.fuzzers.differential.connection import NoReply
 from harness.plugins.fuzzers.differential.generation import Command, Step
 from harness.plugins.fuzzers.differential.generation.cases import Case, controls, sweep_cases
 from harness.plugins.fuzzers.differential.generation.scope import Exclusions

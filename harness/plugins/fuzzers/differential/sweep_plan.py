@@ -5,7 +5,7 @@ import re
 from typing import Final, NamedTuple
 
 from harness.errors import UsageError
-from harness.history.event_types.differential import SWEEP_OPTION
+from harness.plugins.fuzzers.differential.events import SWEEP_OPTION
 
 SYNTAX: Final = "all, none, or a part such as 2/4"
 MIN_RUN_S: Final = 5.0  # a shorter run needs its time to make each comparison once

@@ -8,9 +8,9 @@ from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
-from harness.history.event_types.differential import STALLED_REPLY, Mismatch, MismatchFound
 from harness.plugins.fuzzers.differential.actions import Action, last_write, name_of, script_of
 from harness.plugins.fuzzers.differential.connection import Interrupted, NoReply, reply_timeout
+from harness.plugins.fuzzers.differential.events import STALLED_REPLY, Mismatch, MismatchFound
 from harness.plugins.fuzzers.differential.reloading import RELOADS, WAIT
 from harness.plugins.fuzzers.differential.reply_rules import has_shortest_ttl
 from harness.plugins.fuzzers.differential.rounds import (

@@ -18,10 +18,10 @@ from harness.db import Database
 from harness.environments.protocol import runs_models
 from harness.errors import UsageError
 from harness.generators import Delay, Generator, On, Repeat
-from harness.history.event_types.differential import AVOID_OPTION, REPLIES, SWEEP_OPTION
 from harness.history.operations import Op, Pair
 from harness.plugins.fuzzers.differential.checker import CHECKS, NoMismatches
 from harness.plugins.fuzzers.differential.connection import Interrupted, Wait
+from harness.plugins.fuzzers.differential.events import AVOID_OPTION, REPLIES, SWEEP_OPTION
 from harness.plugins.fuzzers.differential.generation import query_grammar
 from harness.plugins.fuzzers.differential.rounds import Source, parse_triggers
 from harness.plugins.fuzzers.differential.session import Session

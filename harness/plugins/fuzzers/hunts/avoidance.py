@@ -5,7 +5,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from harness.campaigns.outcome import RunSummary
-from harness.history.event_types.differential import AVOID_OPTION
+from harness.plugins.fuzzers.differential.events import AVOID_OPTION
 from harness.plugins.fuzzers.hunts.sweep import has_sweep_part
 from harness.random_streams import stream
 from harness.spec import Spec

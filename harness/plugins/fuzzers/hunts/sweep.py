@@ -6,7 +6,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from harness.history.event_types.differential import SWEEP_OPTION, SweepCoverage
+from harness.plugins.fuzzers.differential.events import SWEEP_OPTION, SweepCoverage
 from harness.spec import NONE, Spec
 
 WORKLOAD: Final = "differential"

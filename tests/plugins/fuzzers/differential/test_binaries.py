@@ -6,11 +6,11 @@ from unittest.mock import AsyncMock, Mock
 
 import pytest
 
-from harness.history.event_types.differential import RoundsCompared
 from harness.plugins.fuzzers.differential.actions import action
 from harness.plugins.fuzzers.differential.binaries import SCREENINGS, Binaries
 from harness.plugins.fuzzers.differential.connection import Interrupted
 from harness.plugins.fuzzers.differential.differences import differences
+from harness.plugins.fuzzers.differential.events import RoundsCompared
 from harness.plugins.fuzzers.differential.generation.contexts import NO_TOUCH, contexts
 from harness.plugins.fuzzers.differential.transcripts import (
     PAUSE,

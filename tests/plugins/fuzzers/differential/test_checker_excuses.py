@@ -1,12 +1,12 @@
 """When a differential run without a mismatch has compared too little for a valid verdict."""
 
-from harness.history.event_types.differential import (
+from harness.plugins.fuzzers.differential.checker import CONTINUED, SUBJECTS
+from harness.plugins.fuzzers.differential.events import (
     Mismatch,
     MismatchFound,
     RoundsCompared,
     SweepCoverage,
 )
-from harness.plugins.fuzzers.differential.checker import CONTINUED, SUBJECTS
 from tests.support.judged_runs import INVALID, UNKNOWN, VALID
 from tests.support.redis_plugin.judged_runs import RedisRun, assert_exit_code, table
 

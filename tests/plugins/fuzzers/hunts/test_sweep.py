@@ -10,7 +10,7 @@ from harness.campaigns.hunt import page
 from harness.campaigns.hunt.campaign import STATE
 from harness.campaigns.outcome import RunSummary
 from harness.cli.output.hunts import print_hunt
-from harness.history.event_types.differential import SweepCoverage
+from harness.plugins.fuzzers.differential.events import SweepCoverage
 from harness.plugins.fuzzers.hunts.sweep import MAX_ATTEMPTS, OVERDUE_RUN, PARTS, SweepSchedule
 from harness.spec import Spec
 from tests.support.runs.hunts import SeedOnlyGenerator, read_page_text, run_hunt
