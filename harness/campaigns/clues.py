@@ -11,6 +11,7 @@ import msgspec
 from harness.account.faults import Faults
 from harness.checkers.durability.reloaded_files import RELOAD_CHECK
 from harness.db import TARGETS
+from harness.history.event_types.mismatches import Mismatch, MismatchFound
 from harness.history.event_types.reloads import FileReloaded
 from harness.history.events import Crashed, Events, ReplicasCompared, RoutesSeen, SlotsRepaired
 from harness.history.operations import Pair
@@ -20,7 +21,7 @@ from harness.hunting import Precondition
 from harness.inputs.user_errors import describe_exception
 from harness.judging.checked_run import CheckedRun
 from harness.judging.violations import Violation
-from harness.plugins.fuzzers.differential.events import Mismatch, MismatchFound, command_family
+from harness.plugins.fuzzers.differential.events import command_family
 from harness.registry import load
 from harness.report.logs import MARGIN_S, process_logs
 from harness.violations import Rank

@@ -7,9 +7,9 @@ import pytest
 from harness.checkers.finding_table import TableBuilder
 from harness.checkers.findings import DETAILED_FINDINGS, Findings, format_violation_count
 from harness.history import History, Op
+from harness.history.event_types.mismatches import Mismatch
 from harness.history.events import NodeRole, RolesSeen, operations
 from harness.history.recorded import Recorded
-from harness.plugins.fuzzers.differential.events import Mismatch
 from harness.violations import TYPES
 
 

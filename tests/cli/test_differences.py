@@ -10,11 +10,12 @@ from harness.cli.output.check_results import print_checks
 from harness.cli.output.hunts import print_hunt
 from harness.cli.selftest import _progress_text
 from harness.history import events
+from harness.history.event_types.mismatches import Mismatch, MismatchFound
 from harness.history.operations import History
 from harness.history.recorded import Recorded
 from harness.hunting import bugs_of
 from harness.plugins.fuzzers.differential.checker import CHECKS, NoMismatches
-from harness.plugins.fuzzers.differential.events import Mismatch, MismatchFound, RoundsCompared
+from harness.plugins.fuzzers.differential.events import RoundsCompared
 from harness.redis import known_bugs
 from harness.redis.version import Version
 from harness.spec import Spec

@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 
 from harness.history import History, Op
+from harness.history.event_types.mismatches import Mismatch, MismatchFound
 from harness.history.events import Ended, FaultBegan, FaultEnded, LogRead, operations, read
 from harness.history.migrations.evidence import missing_evidence
 from harness.history.migrations.history_lines import upgrade_events
@@ -18,7 +19,6 @@ from harness.plugins.applications.history.application import DriverCalled, Traff
 from harness.plugins.applications.history.client_activity import ClientActivity, ItemSummary
 from harness.plugins.applications.history.lock_usage import LockUsage
 from harness.plugins.applications.history.session_continuity import SessionContinuity
-from harness.plugins.fuzzers.differential.events import Mismatch, MismatchFound
 from harness.results import Run, write_json
 from harness.running.building.assembly import assemble
 

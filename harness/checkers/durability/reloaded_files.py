@@ -9,10 +9,10 @@ from msgspec.structs import replace
 from harness.account.faults import Faults
 from harness.checkers.findings import Findings
 from harness.checkers.verdict import UNKNOWN, Verdict
+from harness.history.event_types.mismatches import MismatchFound
 from harness.history.event_types.reloads import FileReloaded
 from harness.history.recorded import Recorded
 from harness.history.schema.exemptions import Excuse, exempt
-from harness.plugins.fuzzers.differential.events import MismatchFound
 from harness.violations import TYPES
 from harness.wording.sentences import format_count, join_with_and
 

@@ -4,7 +4,7 @@ from typing import ClassVar, Literal
 
 import msgspec
 
-from harness.plugins.fuzzers.differential.events import MismatchFound
+from harness.history.event_types.mismatches import MismatchFound
 
 Skip = Literal["no-file", "damaged", "first-rewrite"]
 

@@ -13,13 +13,13 @@ from typing import TYPE_CHECKING, Any, Final
 
 from msgspec.structs import replace
 
+from harness.history.event_types.mismatches import MismatchFound
 from harness.history.event_types.observations import LOGS, BlindSpot
 from harness.history.events import Alarm, Crashed, CrashKind, Doubt, Event, Events, ProcessEnded
 from harness.history.fault_table import facts_in
 from harness.history.fault_timeline import fault_spans
 from harness.history.server_logs.crash_reports import UNKNOWN_CAUSE, find_crashes
 from harness.plugins.applications.history.client_activity import ClientActivity, unobserved_attempts
-from harness.plugins.fuzzers.differential.events import REPLIES, MismatchFound
 
 if TYPE_CHECKING:
     from harness.history.record import RunRecord
@@ -114,7 +114,7 @@ def _with_command(event: Event[Any]) -> Event[Any]:
     if not isinstance(event.what, MismatchFound):
         return event
     found = event.what.mismatch
-    if found.comparison != REPLIES or found.command or found.type:
+    if found.comparison != "replies" or found.command or found.type:
         return event
     if not found.aspect.startswith(_RESULT_OF):
         return event

@@ -17,6 +17,7 @@ from msgspec.structs import replace
 
 from harness.environments.preload.disk_clock_faults import Preloading
 from harness.environments.protocol import Environment
+from harness.history.event_types.mismatches import Mismatch, MismatchFound
 from harness.history.event_types.reloads import FileReloaded
 from harness.history.server_logs.crash_reports import (
     failed_start_reason,
@@ -25,7 +26,6 @@ from harness.history.server_logs.crash_reports import (
 )
 from harness.history.server_logs.logged_errors import logged_errors
 from harness.inputs.known_secrets import conceal
-from harness.plugins.fuzzers.differential.events import Mismatch, MismatchFound
 from harness.redis.client.support import NotSent
 from harness.redis.info import parse_info_fields
 from harness.redis.known_bugs import KnownBug

@@ -4,9 +4,9 @@ import pytest
 from msgspec.structs import replace
 
 from harness.campaigns.clues import FailureFacts, LogLine, PowerFailure
+from harness.history.event_types.mismatches import Mismatch, MismatchFound
 from harness.history.operations import Op, Pair
 from harness.plugins.fuzzers.differential.checker import CHECKS, NoMismatches
-from harness.plugins.fuzzers.differential.events import Mismatch, MismatchFound
 from harness.redis.symptoms import commands
 from harness.redis.track_record import SYMPTOMS, RedisBugs
 from tests.support.runs.clues import checked_clues, redis_8_run

@@ -9,9 +9,9 @@ import pytest
 from msgspec.structs import replace
 
 from harness.campaigns.clues import FailureFacts, LogLine, PowerFailure, ZeroTail
+from harness.history.event_types.mismatches import Mismatch
 from harness.history.events import SlotsRepaired
 from harness.history.operations import Op, Pair
-from harness.plugins.fuzzers.differential.events import Mismatch
 from harness.redis.symptoms import commands
 from harness.redis.track_record import SYMPTOMS, RedisBugs
 

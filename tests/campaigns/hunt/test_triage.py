@@ -20,11 +20,11 @@ from harness.checkers.health.crashes import UnexplainedDamage
 from harness.checkers.replication.divergence import ReplicasMatchPrimary
 from harness.errors import ChoiceRefused, UsageError
 from harness.history import events
+from harness.history.event_types.mismatches import Mismatch, MismatchFound
 from harness.history.server_logs.crash_reports import find_crashes
 from harness.history.server_logs.logged_errors import logged_errors
 from harness.judging.violations import violations
 from harness.plugins.fuzzers.differential.checker import CHECKS, NoMismatches
-from harness.plugins.fuzzers.differential.events import Mismatch, MismatchFound
 from harness.plugins.fuzzers.hunts.avoidance import avoided_in
 from harness.spec import Spec
 from targets.replicated.expected_failures import COMPARISONS

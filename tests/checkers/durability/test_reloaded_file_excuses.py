@@ -5,10 +5,10 @@ import re
 import pytest
 from msgspec.structs import replace
 
+from harness.history.event_types.mismatches import Mismatch, MismatchFound
 from harness.history.event_types.reloads import FileReloaded
 from harness.history.results import Verdict
 from harness.judging.failures import failures
-from harness.plugins.fuzzers.differential.events import Mismatch, MismatchFound
 from tests.support.health_runs import HealthRun, table
 from tests.support.judged_runs import INVALID, UNKNOWN, VALID
 from tests.support.replicated_runs import judge_with, returning

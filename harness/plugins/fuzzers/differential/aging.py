@@ -10,8 +10,9 @@ import re
 from collections.abc import Sequence
 from typing import Final, NamedTuple
 
+from harness.history.event_types.mismatches import Mismatch, MismatchFound
 from harness.plugins.fuzzers.differential.actions import Action, script_of
-from harness.plugins.fuzzers.differential.events import CONTINUED, Mismatch, MismatchFound
+from harness.plugins.fuzzers.differential.events import CONTINUED
 from harness.plugins.fuzzers.differential.node import Node
 from harness.plugins.fuzzers.differential.reloading import COPIES, RELOAD_ALL
 from harness.redis.resp import Command

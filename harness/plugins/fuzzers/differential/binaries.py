@@ -11,6 +11,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from harness.history.event_types.mismatches import Mismatch
 from harness.plugins.fuzzers.differential.actions import Action, name_of, quoted
 from harness.plugins.fuzzers.differential.differences import (
     REPLY,
@@ -19,7 +20,7 @@ from harness.plugins.fuzzers.differential.differences import (
     StepDifference,
     differences,
 )
-from harness.plugins.fuzzers.differential.events import REPLIES, Mismatch, RoundsCompared
+from harness.plugins.fuzzers.differential.events import REPLIES, RoundsCompared
 from harness.plugins.fuzzers.differential.generation.contexts import Context, contexts
 from harness.plugins.fuzzers.differential.node import Node
 from harness.plugins.fuzzers.differential.reply_rules import describe

@@ -9,6 +9,7 @@ from msgspec.structs import asdict
 
 from harness.checkers.findings import Findings
 from harness.checkers.verdict import UNKNOWN, Verdict
+from harness.history.event_types.mismatches import Mismatch, MismatchFound
 from harness.history.recorded import Recorded
 from harness.history.schema.reasons import Reason
 from harness.plugins.fuzzers.differential.events import (
@@ -18,9 +19,8 @@ from harness.plugins.fuzzers.differential.events import (
     REPLIES,
     STALLED_REPLY,
     UNFINISHED_REPLY,
-    Mismatch,
-    MismatchFound,
     RoundsCompared,
+    depends_on_command,
 )
 from harness.plugins.fuzzers.differential.wording import difference_of
 from harness.plugins.fuzzers.server_info import model_of
@@ -279,7 +279,7 @@ def _cause(found: MismatchFound) -> str:
         return mismatch.aspect
     if found.event:
         return f"{mismatch.comparison}: data after {found.event}"
-    is_named = found.last_write and mismatch.depends_on_command and mismatch.comparison != "reads"
+    is_named = found.last_write and depends_on_command(mismatch) and mismatch.comparison != "reads"
     # Commands such as RENAME and PERSIST treat all types alike.
     is_generic = is_named and mismatch.aspect in ("existence", "expiry", "type")
     what = f"{'key' if is_generic else mismatch.type} {mismatch.aspect}".strip()

@@ -8,9 +8,9 @@ from typing import Any, Final
 
 from msgspec.structs import replace
 
+from harness.history.event_types.mismatches import Mismatch
 from harness.plugins.fuzzers.differential.actions import Action, commands_of, name_of
 from harness.plugins.fuzzers.differential.connection import Interrupted
-from harness.plugins.fuzzers.differential.events import Mismatch
 from harness.plugins.fuzzers.differential.node import MARKER, Node, Position
 from harness.redis.info import key_counts
 from harness.redis.known_bugs import Comparison

@@ -14,8 +14,9 @@ from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
+from harness.history.event_types.mismatches import Mismatch
 from harness.plugins.fuzzers.differential.actions import Action, action, commands_of, name_of
-from harness.plugins.fuzzers.differential.events import CONTINUED, Mismatch, command_family
+from harness.plugins.fuzzers.differential.events import CONTINUED, command_family
 from harness.plugins.fuzzers.differential.generation import Round, Scope
 from harness.plugins.fuzzers.differential.node import Node
 from harness.plugins.fuzzers.differential.reloading import COPIES, RELOAD_ALL, allowed_copies

@@ -5,6 +5,8 @@ from typing import ClassVar, Final
 
 import msgspec
 
+from harness.history.event_types.mismatches import Mismatch
+
 # The workload option that lists the triggers to avoid from the start, separated by commas.
 AVOID_OPTION: Final = "avoid"
 SWEEP_OPTION: Final = "sweep"  # the workload option that selects a part of the sweep
@@ -34,68 +36,14 @@ def command_family(name: str) -> str:
 MODEL_OF: Final = "the model of "  # precedes a version in `Mismatch.reference`
 
 
-class Mismatch(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """One result of a comparison that no correct server produces.
-
-    Attributes:
-        comparison: The comparison, such as `replica` or `aof`.
-        aspect: The part of the state that differs, or the cause of a failure.
-        failure: The server crashed or could not load its data, and `actual` quotes the error.
-        type: The type of the key; empty if the mismatch concerns no single key.
-        expected: The state of the primary, or the reply of `reference`.
-        reference: The model or the second server that a reply was compared with.
-        command: The command whose reply differs from the model's.
-        logged: The latest error that the replica logged, if it failed to apply a command.
-    """
-
-    comparison: str
-    aspect: str
-    failure: bool = False
-    db: int = 0
-    key: str = ""
-    type: str = ""
-    expected: str = ""
-    actual: str = ""
-    reference: str = ""
-    command: str = ""
-    logged: str = ""
-
-    @property
-    def signature(self) -> tuple[str, str, str]:
-        """The fields that stay equal while a counterexample is shrunk."""
-        return "" if self.failure else self.comparison, self.type, self.aspect
-
-    @property
-    def depends_on_command(self) -> bool:
-        """False for a snapshot, which depends only on the data and not on how it was written."""
-        return self.comparison not in ("rdb", "restore", "aof-rewrite", "aof-preamble", CONTINUED)
+def signature_of(mismatch: Mismatch) -> tuple[str, str, str]:
+    """Return the fields that stay equal while a counterexample is shrunk."""
+    return "" if mismatch.failure else mismatch.comparison, mismatch.type, mismatch.aspect
 
 
-class MismatchFound(msgspec.Struct, frozen=True, kw_only=True):
-    """A mismatch in a run of `differential`, and the commands that led to it.
-
-    Attributes:
-        at: When the mismatch was observed, in nanoseconds since the clients began.
-        nodes: The replica and its primary, or the reloaded node; empty for the scratch servers.
-        script: The commands as lines for redis-cli. They are shrunk if `reproduced` is positive.
-        last_write: The name of the last writing command of a shrunk script.
-        event: The server event, such as a restart, that a shrunk script needs.
-        trigger: The command or event that the run avoided afterwards; see `AVOID_OPTION`.
-        trials: The number of replays of `script` on fault-free servers.
-        reproduced: The number of those replays that had the mismatch.
-    """
-
-    NAME: ClassVar[str] = "mismatch-found"
-
-    mismatch: Mismatch
-    at: int
-    nodes: list[str] = []
-    script: list[str] = []
-    last_write: str = ""
-    event: str = ""
-    trigger: str = ""
-    trials: int = 0
-    reproduced: int = 0
+def depends_on_command(mismatch: Mismatch) -> bool:
+    """Return False for a snapshot, which depends on the data but not on how it was written."""
+    return mismatch.comparison not in ("rdb", "restore", "aof-rewrite", "aof-preamble", CONTINUED)
 
 
 class SweepCoverage(msgspec.Struct, frozen=True, kw_only=True):

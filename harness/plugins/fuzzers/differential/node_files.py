@@ -4,9 +4,9 @@ import contextlib
 from collections.abc import AsyncIterator, Sequence
 from typing import Final
 
+from harness.history.event_types.mismatches import Mismatch
 from harness.plugins.fuzzers.differential.comparisons import ComparisonOutcome, Excuses
 from harness.plugins.fuzzers.differential.connection import Interrupted, Rejected
-from harness.plugins.fuzzers.differential.events import Mismatch
 from harness.plugins.fuzzers.differential.node import Node
 from harness.plugins.fuzzers.differential.reloading import LoadFailed, await_children, reload
 from harness.redis.probes.known_differences import AOF_PATHS

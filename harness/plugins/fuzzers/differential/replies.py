@@ -13,6 +13,7 @@ from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Final, NamedTuple, Protocol
 
+from harness.history.event_types.mismatches import Mismatch
 from harness.plugins.fuzzers.differential.actions import (
     CONTROL,
     Action,
@@ -21,7 +22,7 @@ from harness.plugins.fuzzers.differential.actions import (
     quoted,
 )
 from harness.plugins.fuzzers.differential.connection import END_MARK, ExtraReply
-from harness.plugins.fuzzers.differential.events import MODEL_OF, REPLIES, Mismatch, command_family
+from harness.plugins.fuzzers.differential.events import MODEL_OF, REPLIES, command_family
 from harness.plugins.fuzzers.differential.node import Node
 from harness.plugins.fuzzers.differential.reply_rules import (
     ReplyDifference,

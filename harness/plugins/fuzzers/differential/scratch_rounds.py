@@ -4,10 +4,11 @@ import random
 from itertools import chain, cycle
 from typing import Final
 
+from harness.history.event_types.mismatches import Mismatch
 from harness.plugins.fuzzers.differential.actions import QUIET, Action, commands_of
 from harness.plugins.fuzzers.differential.comparisons import ComparisonOutcome
 from harness.plugins.fuzzers.differential.continuation import continued_round
-from harness.plugins.fuzzers.differential.events import CONTINUED, REPLIES, Mismatch
+from harness.plugins.fuzzers.differential.events import CONTINUED, REPLIES
 from harness.plugins.fuzzers.differential.generation import Round, Scope
 from harness.plugins.fuzzers.differential.generation.round import kinds_of
 from harness.plugins.fuzzers.differential.rounds import RoundPlan, Source, reply_round

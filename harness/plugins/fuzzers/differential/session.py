@@ -7,17 +7,13 @@ from pathlib import Path
 from typing import Final
 
 from harness.errors import UsageError
+from harness.history.event_types.mismatches import Mismatch, MismatchFound
 from harness.plugins.fuzzers.differential.actions import last_write, name_of, script_of
 from harness.plugins.fuzzers.differential.aging import unexpired_copies
 from harness.plugins.fuzzers.differential.binaries import Binaries
 from harness.plugins.fuzzers.differential.checker import NODE_FILES, SCRATCH_COMPARISONS
 from harness.plugins.fuzzers.differential.connection import Interrupted, NoReply, Rejected
-from harness.plugins.fuzzers.differential.events import (
-    REPLIES,
-    Mismatch,
-    MismatchFound,
-    RoundsCompared,
-)
+from harness.plugins.fuzzers.differential.events import REPLIES, RoundsCompared
 from harness.plugins.fuzzers.differential.reloading import allowed_copies
 from harness.plugins.fuzzers.differential.rounds import EVENT_NAMES, Source
 from harness.plugins.fuzzers.differential.scratch_rounds import SCHEDULE, ScratchRounds

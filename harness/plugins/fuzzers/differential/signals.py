@@ -11,10 +11,10 @@ from collections.abc import Iterator, Sequence
 from itertools import groupby, takewhile
 from typing import Any, Final, NamedTuple
 
+from harness.history.event_types.mismatches import Mismatch
 from harness.plugins.fuzzers.differential.actions import CONTROL, Action, commands_of, name_of
 from harness.plugins.fuzzers.differential.comparisons import ComparisonOutcome
 from harness.plugins.fuzzers.differential.connection import Pipeline, Rejected
-from harness.plugins.fuzzers.differential.events import Mismatch
 from harness.plugins.fuzzers.differential.generation import inner_commands
 from harness.plugins.fuzzers.differential.node import Node
 from harness.redis import known_bugs

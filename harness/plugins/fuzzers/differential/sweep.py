@@ -6,14 +6,16 @@ from collections import Counter, defaultdict, deque
 from collections.abc import Awaitable, Callable, Sequence
 from typing import Final, NamedTuple
 
+from harness.history.event_types.mismatches import Mismatch
 from harness.plugins.fuzzers.differential.actions import Action, action, script_of
 from harness.plugins.fuzzers.differential.comparisons import ComparisonOutcome
 from harness.plugins.fuzzers.differential.connection import NoReply
 from harness.plugins.fuzzers.differential.events import (
     REPLIES,
-    Mismatch,
     SweepCoverage,
     command_family,
+    depends_on_command,
+    signature_of,
 )
 from harness.plugins.fuzzers.differential.generation import Command, Step
 from harness.plugins.fuzzers.differential.generation.cases import Case, controls, sweep_cases
@@ -169,7 +171,7 @@ class Sweep:
         """Report the failures that no single case has repeated, such as a rare crash."""
         while self._isolating and self._isolating[-1].queued >= queued:
             mismatch, calls, _ = self._isolating.pop()
-            if not self._origins[mismatch.signature]:
+            if not self._origins[signature_of(mismatch)]:
                 self._found(mismatch, calls)
 
     def _advance(self, batch: _Batch) -> None:
@@ -309,13 +311,13 @@ class Sweep:
         key = mismatch.key.encode("latin-1")
         if key.startswith(self._trials.prefix):
             calls = [each for each in calls if key in each.command] or calls
-        case, origins = calls[0].case, self._origins[mismatch.signature]
-        faulty_states = self._faulty_states[mismatch.signature]
+        case, origins = calls[0].case, self._origins[signature_of(mismatch)]
+        faulty_states = self._faulty_states[signature_of(mismatch)]
         if len(calls) == 1 and not case.name:
             faulty_states.update(case.states)
         elif len(calls) == 1 and not faulty_states.isdisjoint(case.states):
             return
-        is_specific = mismatch.depends_on_command and not mismatch.reference
+        is_specific = depends_on_command(mismatch) and not mismatch.reference
         origin = command_family(case.name) if is_specific else ""
         if origin not in origins:
             origins.add(origin)

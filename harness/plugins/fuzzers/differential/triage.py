@@ -8,9 +8,14 @@ from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
+from harness.history.event_types.mismatches import Mismatch, MismatchFound
 from harness.plugins.fuzzers.differential.actions import Action, last_write, name_of, script_of
 from harness.plugins.fuzzers.differential.connection import Interrupted, NoReply, reply_timeout
-from harness.plugins.fuzzers.differential.events import STALLED_REPLY, Mismatch, MismatchFound
+from harness.plugins.fuzzers.differential.events import (
+    STALLED_REPLY,
+    depends_on_command,
+    signature_of,
+)
 from harness.plugins.fuzzers.differential.reloading import RELOADS, WAIT
 from harness.plugins.fuzzers.differential.reply_rules import has_shortest_ttl
 from harness.plugins.fuzzers.differential.rounds import (
@@ -71,11 +76,11 @@ class Triage:
 
     def add(self, observed: Observation) -> None:
         mismatch = observed.mismatch
-        kind = mismatch.signature, bool(observed.nodes), observed.origin
+        kind = signature_of(mismatch), bool(observed.nodes), observed.origin
         self._seen[kind] += 1
         # A defect of a file format has one cause, whichever command wrote the data. The
         # signature of a wrong reply already names its command.
-        limit = MAX_PER_SIGNATURE if mismatch.depends_on_command and not mismatch.reference else 1
+        limit = MAX_PER_SIGNATURE if depends_on_command(mismatch) and not mismatch.reference else 1
         if self._seen[kind] <= (1 if mismatch == SUSPECTED_CRASH else limit):
             self.pending.append(observed)
         elif mismatch != SUSPECTED_CRASH:
@@ -86,9 +91,11 @@ class Triage:
         while self.pending:
             self._store_unshrunk(self.pending.popleft(), trials=0)
         found = self._found.values()
-        shrunk = {each.mismatch.signature for each in found if each.reproduced}
+        shrunk = {signature_of(each.mismatch) for each in found if each.reproduced}
         return [each for each in found if each.reproduced] + [
-            each for each in found if each.mismatch.signature not in shrunk or _needs_faults(each)
+            each
+            for each in found
+            if signature_of(each.mismatch) not in shrunk or _needs_faults(each)
         ]
 
     async def shrink_next(self, trials: Trials) -> None:
@@ -168,7 +175,7 @@ class Triage:
             event = trigger = ""  # the event only made a server load a snapshot
         # Avoiding an event hides all its other bugs, so prefer an option that the script needs.
         blames_command = command and (not event or _options(command))
-        if command and blames_command and (mismatch.depends_on_command or mismatch.failure):
+        if command and blames_command and (depends_on_command(mismatch) or mismatch.failure):
             trigger = self._trigger(mismatch, command, actions)
         if mismatch.reference:
             trigger = ""  # a round continues after a wrong reply, and may find further bugs
@@ -195,7 +202,7 @@ class Triage:
             options.append(IN_MULTI)
         form = " ".join([name, *options[-1:]])
         # Only the forms of one bug count, or a few bugs of XADD would end all tests of streams.
-        forms = self._forms.setdefault((mismatch.signature, name), set())
+        forms = self._forms.setdefault((signature_of(mismatch), name), set())
         forms.add(form)
         return name if len(forms) > MAX_FORMS else form
 
@@ -219,7 +226,7 @@ class Triage:
 
     def store(self, found: MismatchFound) -> None:
         """Add a finding that needs no further replay."""
-        identity = found.mismatch.signature, found.last_write, bool(found.nodes)
+        identity = signature_of(found.mismatch), found.last_write, bool(found.nodes)
         if self._found.setdefault(identity, found) is not found:
             self.repeated[found.mismatch.comparison] += 1
 
@@ -277,7 +284,7 @@ class _Replays:
                 self.timeout = e if isinstance(e, NoReply) else self.timeout
                 continue
             for each in found:
-                if each.signature == wanted.signature or (
+                if signature_of(each) == signature_of(wanted) or (
                     wanted == SUSPECTED_CRASH and each.failure
                 ):
                     self.mismatch = each

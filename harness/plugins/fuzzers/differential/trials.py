@@ -5,6 +5,7 @@ from collections.abc import Awaitable, Sequence
 from itertools import groupby
 from typing import Final
 
+from harness.history.event_types.mismatches import Mismatch
 from harness.plugins.fuzzers.differential.actions import (
     CONTROL,
     LOCAL_WRITE,
@@ -23,7 +24,7 @@ from harness.plugins.fuzzers.differential.connection import (
     Rejected,
 )
 from harness.plugins.fuzzers.differential.continuation import compare_continued
-from harness.plugins.fuzzers.differential.events import CONTINUED, REPLIES, STALLED_REPLY, Mismatch
+from harness.plugins.fuzzers.differential.events import CONTINUED, REPLIES, STALLED_REPLY
 from harness.plugins.fuzzers.differential.node import Node, Observer
 from harness.plugins.fuzzers.differential.reloading import (
     RELOADS,

@@ -3,7 +3,7 @@
 from collections.abc import Sequence
 from typing import Final
 
-from harness.plugins.fuzzers.differential.events import MismatchFound
+from harness.history.event_types.mismatches import MismatchFound
 from harness.violations.harm import HARMS, FailedComparison
 
 # By violation id: the class of harm, the title, and the expected and actual value.

@@ -6,16 +6,12 @@ import pytest
 
 from harness.cli.output.check_results import print_checks
 from harness.history import events
+from harness.history.event_types.mismatches import Mismatch, MismatchFound
 from harness.history.operations import History
 from harness.history.recorded import Recorded
 from harness.history.schema.reasons import Reason
 from harness.plugins.fuzzers.differential.checker import CHECKS, SUBJECTS, NoMismatches
-from harness.plugins.fuzzers.differential.events import (
-    Mismatch,
-    MismatchFound,
-    RoundsCompared,
-    SweepCoverage,
-)
+from harness.plugins.fuzzers.differential.events import RoundsCompared, SweepCoverage
 
 ALL = dict.fromkeys(SUBJECTS, 3)
 totals_of = partial(RoundsCompared, occurred={})

@@ -1,12 +1,8 @@
 """When a differential run without a mismatch has compared too little for a valid verdict."""
 
+from harness.history.event_types.mismatches import Mismatch, MismatchFound
 from harness.plugins.fuzzers.differential.checker import CONTINUED, SUBJECTS
-from harness.plugins.fuzzers.differential.events import (
-    Mismatch,
-    MismatchFound,
-    RoundsCompared,
-    SweepCoverage,
-)
+from harness.plugins.fuzzers.differential.events import RoundsCompared, SweepCoverage
 from tests.support.judged_runs import INVALID, UNKNOWN, VALID
 from tests.support.redis_plugin.judged_runs import RedisRun, assert_exit_code, table
 

@@ -7,9 +7,9 @@ from types import SimpleNamespace
 
 import pytest
 
+from harness.history.event_types.mismatches import Mismatch
 from harness.plugins.fuzzers.differential.comparisons import ComparisonOutcome, QuietPoint
 from harness.plugins.fuzzers.differential.connection import Interrupted
-from harness.plugins.fuzzers.differential.events import Mismatch
 from harness.plugins.fuzzers.differential.rounds import Source
 from harness.plugins.fuzzers.differential.shard_rounds import ShardRounds
 from harness.topology import Shard

@@ -11,10 +11,11 @@ import pytest
 
 from harness import pipeline
 from harness.errors import UsageError
+from harness.history.event_types.mismatches import Mismatch
 from harness.history.schema.reasons import Reason
 from harness.plugins.fuzzers.differential import scratch_rounds, session, sweep, triage
 from harness.plugins.fuzzers.differential.connection import Interrupted, NoReply
-from harness.plugins.fuzzers.differential.events import Mismatch, SweepCoverage
+from harness.plugins.fuzzers.differential.events import SweepCoverage
 from harness.plugins.fuzzers.differential.generation import Grammar
 from harness.plugins.fuzzers.differential.generation.cases import Case, sweep_cases
 from harness.plugins.fuzzers.differential.generation.forms import Key

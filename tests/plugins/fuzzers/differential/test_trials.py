@@ -6,6 +6,7 @@ from unittest.mock import AsyncMock, Mock
 import pytest
 from redis.exceptions import ResponseError
 
+from harness.history.event_types.mismatches import Mismatch
 from harness.inputs.credentials import Credentials
 from harness.plugins.fuzzers.differential import trials as trials_module
 from harness.plugins.fuzzers.differential.actions import action
@@ -17,7 +18,6 @@ from harness.plugins.fuzzers.differential.connection import (
     Pipeline,
     Rejected,
 )
-from harness.plugins.fuzzers.differential.events import Mismatch
 from harness.plugins.fuzzers.differential.reloading import reload
 from harness.plugins.fuzzers.differential.rounds import Source
 from harness.plugins.fuzzers.differential.scratch_servers import Crash, ScratchServers

@@ -6,8 +6,8 @@ from unittest.mock import AsyncMock, Mock
 import pytest
 
 from harness.errors import UsageError
+from harness.history.event_types.mismatches import Mismatch
 from harness.plugins.fuzzers.differential.actions import action
-from harness.plugins.fuzzers.differential.events import Mismatch
 from harness.plugins.fuzzers.differential.rounds import (
     EVENT_NAMES,
     EVICTION,

@@ -6,6 +6,7 @@ from unittest.mock import AsyncMock, Mock
 import hiredis
 import pytest
 
+from harness.history.event_types.mismatches import Mismatch
 from harness.inputs.credentials import Credentials
 from harness.plugins.fuzzers.differential import connection
 from harness.plugins.fuzzers.differential.actions import action, commands_of
@@ -17,7 +18,7 @@ from harness.plugins.fuzzers.differential.connection import (
     StalledReply,
     UnfinishedReply,
 )
-from harness.plugins.fuzzers.differential.events import STALLED_REPLY, Mismatch
+from harness.plugins.fuzzers.differential.events import STALLED_REPLY
 from harness.plugins.fuzzers.differential.rounds import Source
 from harness.plugins.fuzzers.differential.triage import Observation, Triage
 from harness.plugins.fuzzers.differential.trials import Trials
