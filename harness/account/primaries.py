@@ -121,10 +121,6 @@ class Primaries:
         """Return the intervals in which clients were routed to a node."""
         return [each for each in self.routes if each.node == node]
 
-    def became_primary(self, node: str, begin: int, end: int) -> bool:
-        """Return whether clients began to be routed to a node between two times, inclusive."""
-        return any(begin <= each.since <= end for each in self.routes_to(node))
-
     def is_alias(self, report: Role) -> bool:
         """Return whether a node reported the role primary only as a second name of the primary."""
         routes = (r for r in self.routes if r.since < report.until and report.since < r.until)

@@ -28,7 +28,7 @@ from contextvars import ContextVar
 from functools import partial
 from multiprocessing.connection import Connection, Pipe
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 from harness.campaigns.engine import Executor
 from harness.campaigns.load import AdaptiveJobs
@@ -37,7 +37,6 @@ from harness.inputs.search_path import python_command, with_users_path
 from harness.inputs.user_errors import describe_exception
 from harness.lifeline import Lifeline, interrupt_at_eof
 
-T = TypeVar("T")
 CONNECT_TIMEOUT_S = 10
 EXIT_TIMEOUT_S = 10  # for an idle worker process
 DASK_POLL_S = 0.1  # between checks that a job on a Dask worker still has a client
@@ -96,7 +95,7 @@ class _CancelScope:
         self._is_cancelled = False
         self._lifelines: set[Lifeline] = set()
 
-    def run(self, call: Callable[[], T]) -> T:
+    def run[T](self, call: Callable[[], T]) -> T:
         """Execute a job in this scope."""
         token = _current_scope.set(self)
         try:
@@ -316,7 +315,7 @@ class _Worker:
                 env=self.lifeline.environment(with_users_path()),
             )
 
-    def call(self, function: Callable[..., T], *args: Any) -> T:
+    def call[T](self, function: Callable[..., T], *args: Any) -> T:
         """Call a function in the child process, and return its result or raise its exception.
 
         Raises:

@@ -8,7 +8,7 @@ import time
 from collections.abc import Callable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 from harness.errors import UsageError
 from harness.host import Address
@@ -19,7 +19,6 @@ PROBE_TIMEOUT_S = 2.0
 STARTUP_TIMEOUT_S = 25
 # Do not poll more often: polling takes CPU time from the servers that are starting.
 POLL_INTERVAL_S = 0.5
-T = TypeVar("T")
 
 
 class NoServers(UsageError):
@@ -63,7 +62,7 @@ class Member:
         """Return the addresses at which this machine may reach a port."""
         return [self.forward(port)] if self.forward else [(at, port) for at in self.addresses]
 
-    def poll(self, probe: Callable[[Member], T]) -> T:
+    def poll[T](self, probe: Callable[[Member], T]) -> T:
         """Repeat a probe until its result is true, or the member has had time to start."""
         deadline = self.started_at + STARTUP_TIMEOUT_S
         while not (found := probe(self)) and time.clock_gettime(time.CLOCK_REALTIME) < deadline:

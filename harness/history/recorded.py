@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Hashable, Mapping, Sequence
 from dataclasses import dataclass
 from functools import cached_property
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any
 
 from harness.history.columns import Columns, columns_of
 from harness.history.fault_table import facts_in
@@ -20,8 +20,6 @@ if TYPE_CHECKING:
     from harness.history.events import Events
     from harness.history.fault_timeline import FaultSpan
     from harness.history.record import RunRecord
-
-T = TypeVar("T")
 
 
 @dataclass(frozen=True, slots=True)
@@ -144,7 +142,7 @@ class Recorded:
         self.__dict__.pop("faults", None)
         self._derived.clear()
 
-    def derived(self, derive: Callable[[Recorded], T]) -> T:
+    def derived[T](self, derive: Callable[[Recorded], T]) -> T:
         """Return `derive(self)`, which is computed once until an event is added.
 
         The parts of `harness.account` are shared this way, without an import from this layer.

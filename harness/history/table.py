@@ -10,7 +10,7 @@ the results to the rows. Iterating over a table decodes its operations.
 from array import array
 from collections.abc import Callable, Hashable, Iterable, Iterator, Sequence
 from operator import attrgetter
-from typing import Final, Literal, Protocol, TypeVar, overload
+from typing import Final, Literal, Protocol, overload
 
 from harness.errors import HistoryError
 from harness.history.columns import OPEN
@@ -22,7 +22,6 @@ Number = Literal["call", "ret", "began", "ended"]
 # All that a query's function may depend on. A function of the `row` may read every field.
 # Operations share a `key` only if their values are [key, a number, null or a flat list of those].
 Aspect = Literal["kind", "process", "key", "row"]
-Label = TypeVar("Label", bound=Hashable)
 
 _INDIVIDUAL_FIELDS: Final = ("index", "time", "process", "value", "position")
 _kind_of: Final = attrgetter(*(f for f in Op.__struct_fields__ if f not in _INDIVIDUAL_FIELDS))
@@ -155,7 +154,7 @@ class OperationTable(Sequence[Pair]):
         """Return the error of each operation that `with_error` selects."""
         return [p.done.error for p in self.with_error(test) if p.done and p.done.error]
 
-    def groups(
+    def groups[Label: Hashable](
         self, label: Callable[[Pair], Label], by: Aspect = "kind"
     ) -> dict[Label, OperationTable]:
         """Group the operations by a function of the aspect `by`, in order of first occurrence."""
@@ -165,14 +164,14 @@ class OperationTable(Sequence[Pair]):
         parts = _core.split_rows(self.source.column(by), self.rows, numbers, len(labels))
         return dict(zip(labels, map(self._select, parts), strict=True))
 
-    def encode(
+    def encode[Label: Hashable](
         self, label: Callable[[Pair], Label], by: Aspect = "kind"
     ) -> tuple[list[Label], memoryview]:
         """Like `groups`, but return the labels, and the index of each operation's label."""
         labels, numbers = self._number_labels(label, by)
         return labels, _core.take(numbers, self.column(by))
 
-    def _number_labels(
+    def _number_labels[Label: Hashable](
         self, label: Callable[[Pair], Label], by: Aspect
     ) -> tuple[list[Label], array[int]]:
         """Return the distinct labels, and the index of the label for each id in the column `by`."""

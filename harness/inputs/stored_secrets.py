@@ -14,7 +14,7 @@ import itertools
 import os
 import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import msgspec
 
@@ -38,7 +38,6 @@ from harness.inputs.secret_rule import (
     secrets_in_setting,
 )
 
-T = TypeVar("T")
 # The fields whose variables are named after an option with another name.
 _OPTION_BY_FIELD: Final = {"program": "command", "client_program": "driver"}
 # The keys of these tables name commands. Those of other tables name settings, such as `password`.
@@ -64,7 +63,7 @@ class SecretHider:
         self.secrets: dict[str, str] = {}
         self._exported = sorted(exported_secrets().items(), key=lambda each: -len(each[1]))
 
-    def hide(self, options: T) -> T:
+    def hide[T](self, options: T) -> T:
         """Return a spec, or any other struct or table of the user's options, without secrets."""
         SecretHider()._hide(options, "")  # learns the secrets, which may recur in an earlier field
         hidden: T = self._hide(options, "")

@@ -20,7 +20,7 @@ import os
 from collections.abc import Sequence
 from datetime import UTC, datetime
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 import msgspec
 
@@ -37,7 +37,6 @@ from harness.inputs.stored_secrets import SecretHider, require_variables, restor
 from harness.printing import display_path
 from harness.spec import Spec
 
-T = TypeVar("T")
 # The inputs that a minimized run has in its folder, by their fields of `Spec`.
 OWN_FILES = {"plan": "plan.json", "config": "redis.conf", "sentinel_config": "sentinel.conf"}
 # For each run that this process has recorded: the secrets of its placeholders, by variable.
@@ -177,7 +176,7 @@ class Run:
     def read_hashes(self) -> Hashes:
         return self._read_json(self.hashes, Hashes, "does not contain the hashes of a run")
 
-    def _read_json(self, path: Path, kind: type[T], problem: str) -> T:
+    def _read_json[T](self, path: Path, kind: type[T], problem: str) -> T:
         try:
             return msgspec.json.decode(to_utf8(read_bounded(path, MAX_DATA_BYTES)), type=kind)
         except FileNotFoundError as e:

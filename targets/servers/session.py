@@ -11,7 +11,7 @@ everything, so refusing their input would deadlock. Their commands are queued in
 import asyncio
 from collections import deque
 from collections.abc import Callable
-from typing import Any, Protocol, TypeVar, cast
+from typing import Any, Protocol, cast
 
 from harness.points import sometimes
 from harness.redis.resp import Command, Error, RequestParser, encode
@@ -94,10 +94,9 @@ class SessionScheduler:
 
 REQUEST_BYTES_MAX = 1 << 30  # limit on unexecuted input, like client-query-buffer-limit
 LIMIT_EXEMPT_BYTES = 1 << 14  # unsent bytes that are exempt from output limits, as in Redis
-S_contra = TypeVar("S_contra", contravariant=True)
 
 
-class Server(Protocol[S_contra]):
+class Server[S](Protocol):
     """The part of a server that its sessions use.
 
     A position is an offset in a log or file. A reply may be sent once everything up to its position
@@ -114,19 +113,19 @@ class Server(Protocol[S_contra]):
     statistics: Statistics
     turns: SessionScheduler
 
-    def over_limit(self, session: S_contra, size: int) -> bool:
+    def over_limit(self, session: S, size: int) -> bool:
         """Return whether a client's `size` bytes of unsent replies exceed its limit."""
         ...
 
-    def begin(self, session: S_contra) -> None:
+    def begin(self, session: S) -> None:
         """Register a session whose connection has just opened."""
         ...
 
-    def end(self, session: S_contra) -> None:
+    def end(self, session: S) -> None:
         """Release the state of a session whose connection has closed."""
         ...
 
-    def handle(self, session: S_contra, todo: deque[Command]) -> None:
+    def handle(self, session: S, todo: deque[Command]) -> None:
         """Execute commands from the front of `todo`, and remove them.
 
         Stops when the session is blocked or has too many unsent replies, its time is used up, or no

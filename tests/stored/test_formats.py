@@ -12,7 +12,7 @@ from harness.history.record import FORMAT
 from harness.judging.baseline import read_baseline
 from harness.results import Run
 from harness.results.listing import entries
-from harness.running.building.plan import read_plan
+from harness.running.building.plan import read_whole_plan
 
 
 def write_run_record(path: Path, **data: object) -> Run:
@@ -53,7 +53,7 @@ def test_plan_in_a_newer_format_is_rejected(content: object, tmp_path: Path) -> 
     path = tmp_path / "plan.json"
     path.write_text(json.dumps(content))
     with pytest.raises(UsageError, match="later version of harness"):
-        read_plan(path)
+        read_whole_plan(path)
 
 
 def test_baseline_may_have_a_format_version(tmp_path: Path) -> None:

@@ -27,7 +27,7 @@ from harness.report.scope import lines
 from harness.results import Run
 from harness.results.listing import entries
 from harness.running.building.assembly import assemble
-from harness.running.building.plan import read_plan
+from harness.running.building.plan import read_whole_plan
 from harness.running.execution.runner import Runner
 from harness.spec import Spec
 from harness.verdicts import UNKNOWN
@@ -240,7 +240,7 @@ def test_the_faults_of_a_stored_run_can_be_injected_again(
         plan = assemble(spec, tmp_path, plan=Plan(faults=tuple(record.plan))).plan
         began = Recorded(read_history(run.history)[0]).events.of(FaultBegan)
         assert len(plan.faults) >= sum(event.happened for event in began), name
-        assert read_plan(run.test) == record.plan, name
+        assert list(read_whole_plan(run.test).faults) == record.plan, name
 
 
 @pytest.mark.system

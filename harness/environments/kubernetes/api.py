@@ -10,7 +10,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from http import HTTPStatus
-from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeVar
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 import msgspec
 
@@ -21,7 +21,6 @@ from harness.inputs.deployment_options import Place
 if TYPE_CHECKING:
     from harness.environments.kubernetes.login import Login
 
-T = TypeVar("T")
 REQUEST_TIMEOUT_S: Final = 10.0
 MAX_THROTTLED_S: Final = 30.0  # the total wait of one request
 MAX_MESSAGE_BYTES: Final = 1 << 22
@@ -125,7 +124,7 @@ class Api:
                 f"context {self.selection.context}: {str(cause) or type(cause).__name__}"
             ) from e
 
-    async def _send(self, attempt: Callable[[], Awaitable[T]], max_wait_s: float) -> T:
+    async def _send[T](self, attempt: Callable[[], Awaitable[T]], max_wait_s: float) -> T:
         """Repeat `attempt` once with renewed credentials, and for `max_wait_s` if throttled."""
         rejected = None
         while True:

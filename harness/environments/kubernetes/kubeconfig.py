@@ -9,7 +9,7 @@ import json
 import os
 import re
 from pathlib import Path
-from typing import Any, Final, Literal, NamedTuple, TypeVar
+from typing import Any, Final, Literal, NamedTuple
 from urllib.parse import urlsplit
 
 import msgspec
@@ -19,7 +19,6 @@ from msgspec import Struct, field
 from harness.errors import UsageError
 from harness.inputs.files import read_bounded
 
-T = TypeVar("T")
 PLUGIN_API: Final = "client.authentication.k8s.io"
 YAML_TAG: Final = "tag:yaml.org,2002:"
 
@@ -125,7 +124,7 @@ class _Entry(NamedTuple):
     def error(self, problem: str) -> UsageError:
         return UsageError(f"{self.file}: {self.title}: {problem}")
 
-    def parse(self, kind: type[T]) -> T:
+    def parse[T](self, kind: type[T]) -> T:
         try:
             return msgspec.convert(_normalized(self.fields), kind)
         except msgspec.ValidationError as e:

@@ -3,7 +3,7 @@
 import asyncio
 from collections.abc import Coroutine, Mapping
 from dataclasses import replace
-from typing import Any, TypeVar
+from typing import Any
 
 import msgspec
 
@@ -36,7 +36,6 @@ NO_MATCH_WARNING = (
     "library may send another command than its method's name suggests, as redis-py's incr() sends "
     "INCRBY. command=@write selects all writes"
 )
-T = TypeVar("T")
 
 
 class ActiveFault(msgspec.Struct, kw_only=True):
@@ -230,7 +229,7 @@ class FaultController:
         while self._steps:
             await asyncio.wait(self._steps)
 
-    async def _run_locked(self, step: Coroutine[Any, Any, T]) -> T:
+    async def _run_locked[T](self, step: Coroutine[Any, Any, T]) -> T:
         """Run an injection or a heal under the lock.
 
         The step completes even if its request is cancelled, because the history must not contain

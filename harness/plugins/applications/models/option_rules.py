@@ -135,21 +135,6 @@ def _satisfies_lex_bound(member: bytes, bound: bytes, *, upper: bool) -> bool:
     return bound[:1] == b"[" if member == bound[1:] else (member < bound[1:]) == upper
 
 
-def zremrangebylex_on_listpack(command: Command, value: SortedSet) -> Command:
-    """Return a command with the effect that ZREMRANGEBYLEX has on a listpack-encoded sorted set.
-
-    A server scans such a small sorted set from its first member.
-    """
-    members, (low, high) = [member for _, member in value.order], command[2:]
-    if not _are_lex_bounds(low, high):
-        return command
-    may_match = _satisfies_lex_bound(members[-1], low, upper=False) and _satisfies_lex_bound(
-        members[0], high, upper=True
-    )
-    run = next(_candidate_lex_ranges(members, low, high), []) if may_match else []
-    return (b"ZREM", command[1], *run) if run else (*command[:2], b"+", b"-")
-
-
 def _check_geo_search(keyspace: Keyspace, sent: SentCommand) -> bool:
     """Check a geographic search.
 

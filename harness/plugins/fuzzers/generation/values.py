@@ -3,11 +3,10 @@
 import random
 from abc import ABC, abstractmethod
 from collections.abc import Sequence
-from typing import Final, Literal, TypeVar
+from typing import Final, Literal
 
 from harness.plugins.fuzzers.generation.docs import CommandDoc
 
-T = TypeVar("T")
 StreamId = tuple[int, int]
 # `ends` are the indexes around both ends of a value, and `pending` are unacknowledged stream ids.
 Part = Literal["elements", "scores", "ends", "pending"]
@@ -120,7 +119,7 @@ class Values(ABC):
         """Return a part of a key's contents, as far as it is known."""
         return ()
 
-    def pick(self, choices: Sequence[T]) -> T:
+    def pick[T](self, choices: Sequence[T]) -> T:
         """Choose one of equally likely candidates."""
         return pick(self.rng, choices)
 

@@ -9,7 +9,7 @@ import re
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 from itertools import combinations, islice
-from typing import Final, NamedTuple, TypeVar
+from typing import Final, NamedTuple
 
 from harness.plugins.fuzzers.differential.generation.key_states import EXPIRY_MS, STREAM_IDS
 from harness.plugins.fuzzers.differential.generation.old_payloads import RDB_TYPES, old_payload
@@ -19,7 +19,6 @@ from harness.plugins.fuzzers.generation.docs import Argument, CommandDoc
 from harness.plugins.fuzzers.generation.shapes import Shape, Shapes, has_conflict
 from harness.plugins.fuzzers.generation.values import Part, StreamId, Values, pool
 
-T = TypeVar("T")
 # The ids of an optional argument or an alternative, and of the arguments that contain it.
 _Option = frozenset[int]
 _BEGINS_AT_ZERO: Final = re.compile(r"(?i)start|min|index|offset|cursor|id|ttl|min-idle-time")
@@ -113,7 +112,7 @@ class _AllValues(Values):
         self._path: list[int] = []  # for each choice, the number of candidates that remain
         self._depth = 0
 
-    def results(self, generate: Callable[[], T]) -> Iterator[T]:
+    def results[T](self, generate: Callable[[], T]) -> Iterator[T]:
         self._path = path = list[int]()
         while True:
             self._depth = 0
@@ -124,7 +123,7 @@ class _AllValues(Values):
                 return
             path[-1] -= 1
 
-    def pick(self, choices: Sequence[T]) -> T:
+    def pick[T](self, choices: Sequence[T]) -> T:
         if self._depth == len(self._path):
             self._path.append(len(choices))
         self._depth += 1
