@@ -20,6 +20,7 @@ EXPECTED_INVALID: Final = "expected-invalid"  # see `Results.deciding_checks`
 POSSIBLE_LABEL: Final = "possible: "
 NOT_TESTED: Final = "not tested"
 EXIT_CODE_CHECK: Final = "application"
+TIME_TO_RECOVER: Final = "time-to-recover"  # only measures, and never fails
 
 
 class StrictResult(msgspec.Struct, frozen=True, kw_only=True):
@@ -128,6 +129,49 @@ class Verdict(msgspec.Struct, kw_only=True):
     def has_unguaranteed_violation(self) -> bool:
         """Whether the check proved a violation that only a missing guarantee excuses."""
         return any(each.lacks_only_guarantee for each in self.exemptions)
+
+    @property
+    def is_measurement(self) -> bool:
+        """Whether the check counts towards no result, unless the user names it."""
+        return not (self.judged or self.of_application)
+
+    @property
+    def finding(self) -> str:
+        """The reason, for outputs that show the check's status next to it."""
+        return self.why.removeprefix(POSSIBLE_LABEL) if self.of_application else self.why
+
+    @property
+    def possible(self) -> list[str]:
+        """The findings that lack proof."""
+        return list(self.evidence.get("possible", ())) if self.of_application else []
+
+    @property
+    def further_possible(self) -> list[str]:
+        """The findings without proof that the reason does not already state."""
+        return [text for text in self.possible if text not in self.why]
+
+    @property
+    def guide(self) -> str:
+        """The section of the manual on the check's findings, or "" if it has no findings."""
+        has_findings = self.valid is not True or self.possible
+        return str(self.evidence.get("guide", "")) if has_findings else ""
+
+    def with_guide(self, text: str) -> str:
+        """Append the section of the manual on the findings, if any, to a sentence about them."""
+        return f"{text} (see {self.guide})" if self.guide else text
+
+    def warning_text(self, name: str, finding: str) -> str:
+        """Return a finding without proof, with the id by which users can fail on or accept it."""
+        return self.with_guide(f"{finding} [{name}]")
+
+    def status(self, name: str) -> str:
+        """Return the word of `result_name`, `measured`, or `possible` for unproven findings."""
+        if self.valid is True and self.possible:
+            return "possible"
+        if self.is_measurement or (self.valid is True and name == TIME_TO_RECOVER):
+            return "measured"
+        was_stopped = self.of_application and self.evidence.get("unfinished", False)
+        return result_name(self.valid, was_stopped=was_stopped)
 
     def as_required(self, *, needs_test: bool = True) -> Verdict:
         """Return the result that counts if the user names this check.
@@ -375,6 +419,13 @@ class ApplicationResult(msgspec.Struct, kw_only=True):
         return f"{self.subject} {describe_result(self.result)}"
 
 
+def result_name(valid: Valid, *, was_stopped: bool = False) -> str:
+    """Return `passed`, `stopped`, `failed` or `unknown`; see `ApplicationResult.result`."""
+    if valid is True:
+        return "stopped" if was_stopped else "passed"
+    return VERDICT_NAMES[valid] if valid == UNKNOWN else "failed"
+
+
 def describe_result(result: str) -> str:
     """Return an application's result as users see it, because `stopped` suggests a crash."""
     return "passed (ran until --for ended)" if result == "stopped" else result
@@ -468,6 +519,27 @@ class Results(msgspec.Struct, kw_only=True):
     def gate(self) -> tuple[str, ...]:
         """The checks that --gate names."""
         return self.requirements.gate if self.requirements else ()
+
+    @property
+    def database_checks(self) -> dict[str, Verdict]:
+        """The checks and measurements of the database."""
+        return {name: check for name, check in self.claims.items() if not check.of_application}
+
+    @property
+    def subjects(self) -> dict[str, Valid]:
+        """The result of each thing that the run tested, the database first."""
+        others = {self.application.subject: self.application.valid} if self.application else {}
+        return {"database": self.valid, **others}
+
+    @property
+    def is_all_valid(self) -> bool:
+        """Whether everything that the run tested is valid, whatever the exit code."""
+        return all(valid is True for valid in self.subjects.values())
+
+    @property
+    def side_labels(self) -> list[str]:
+        """The results of the subjects besides the database, such as `application failed`."""
+        return [self.application.label] if self.application else []
 
     def told_check(self, leading: str) -> Verdict | None:
         """Return the check whose transcript and post-mortem the outputs show.

@@ -23,7 +23,6 @@ from harness.history.results import Results
 from harness.history.schema.requirements import AppliedRule
 from harness.inputs.fault_parameters import parse_nemesis
 from harness.inputs.files import read_toml
-from harness.plugins.applications.checking.result import possible_of
 from harness.spec import Spec
 from harness.verdicts import UNKNOWN, worst_code
 from harness.wording.conclusion import deciding_check
@@ -202,7 +201,7 @@ class Gate:
         entries = [k for k in entries if k.claim]
         matches = [(k, k.claims(claims)) for k in entries]
         known = {name: k for k, ids in matches for name in ids if claims[name].valid is False}
-        clean = {n for n, claim in claims.items() if claim.valid is True and not possible_of(claim)}
+        clean = {n for n, claim in claims.items() if claim.valid is True and not claim.possible}
         cause = deciding_check(results, results.exit_codes(known))
         why, headline = results.why, results.headline or results.why
         application = results.application

@@ -17,8 +17,7 @@ def with_basis(check_id: str, checker: Checker, verdict: Verdict) -> Verdict:
     """
     if verdict.valid is not False and (verdict.strict is None or verdict.strict.valid is not False):
         # A warning lacks the proof, or the missed deadline, that would have made it a failure.
-        warns = verdict.of_application and verdict.evidence.get("possible")
-        return replace(verdict, basis=verdict.basis or "heuristic") if warns else verdict
+        return replace(verdict, basis=verdict.basis or "heuristic") if verdict.possible else verdict
     definition = definition_of(checker, check_id)
     default = verdict.basis or (definition.basis if definition else None)
     stored = verdict.evidence.get("findings")

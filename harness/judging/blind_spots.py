@@ -58,7 +58,7 @@ def apply_blind_spots(
         reasons = tuple(reason for reason in Reason if reason in codes)
         definition = definition_of(checkers[name])
         on_request = definition is not None and definition.observes_on_request
-        if (verdict.judged or verdict.of_application) and not on_request:
+        if not verdict.is_measurement and not on_request:
             # No user can reach the replicas that a provider hides, so they decide only on request.
             decides = any(spot.observation != UNREACHABLE_REPLICAS for spot in relevant)
             reported.update(relevant if decides else ())

@@ -79,10 +79,9 @@ def _has_replicas(record: RunRecord) -> bool:
 
 def _may_have_lost_writes(results: Results) -> bool:
     """Return whether a check failed or counted a loss, which `at_risk` may have missed."""
-    database = [check for check in results.claims.values() if not check.of_application]
     return any(
         check.valid is False
         or check.has_unguaranteed_violation
         or any(check.evidence.get(count) for count in _LOSS_COUNTS)
-        for check in database
+        for check in results.database_checks.values()
     )

@@ -16,8 +16,7 @@ from xml.etree import ElementTree as ET
 from harness.checkers.verdict import Verdict
 from harness.checkers.witness import witnesses
 from harness.errors import HistoryError, UsageError
-from harness.history.results import Results
-from harness.plugins.applications.checking.result import result_name, with_guide
+from harness.history.results import Results, result_name
 from harness.printing import escape_unprintable
 from harness.report.scope import lines
 from harness.results import write_whole
@@ -150,7 +149,7 @@ def _message(results: Results, claim: str, verdict: Verdict) -> str:
 
 
 def _failure_details(verdict: Verdict) -> Iterator[str]:
-    yield with_guide(verdict.why, verdict)
+    yield verdict.with_guide(verdict.why)
     for witness in witnesses(verdict.evidence):
         if witness.sentence:
             yield from ("", witness.sentence, *witness.words)

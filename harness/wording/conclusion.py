@@ -9,7 +9,7 @@ from typing import Final
 
 import msgspec
 
-from harness.history.results import EXIT_CODE_CHECK, EXPECTED_INVALID, Results
+from harness.history.results import EXIT_CODE_CHECK, EXPECTED_INVALID, Results, describe_result
 from harness.history.schema.requirements import AppliedRule
 from harness.verdicts import (
     CODES,
@@ -124,7 +124,7 @@ def _leading_check(results: Results, rule: AppliedRule, cause: str) -> str:
         return cause
     failed = [name for name, check in checks.items() if check.valid is False]
     deciding = [name for name in failed if name in results.gate or name in rule.known]
-    counted = [name for name in failed if checks[name].judged or checks[name].of_application]
+    counted = [name for name in failed if not checks[name].is_measurement]
     return _most_severe(results, deciding or counted)
 
 
@@ -186,3 +186,12 @@ def _headline(results: Results, cause: str, check: str) -> str:
     if results.valid == result.valid == UNKNOWN and not results.gate and not results.error_code:
         return of_run
     return result.headline or f"{subject}: {result.why}"
+
+
+def format_result_counts(runs_by_label: Mapping[str, int]) -> str:
+    """Return a suffix for the totals of several runs, such as `; application failed in 2`."""
+    by_subject: dict[str, list[str]] = {}
+    for label, count in sorted(runs_by_label.items()):
+        subject, _, result = label.rpartition(" ")
+        by_subject.setdefault(subject, []).append(f"{describe_result(result)} in {count:,}")
+    return "".join(f"; {subject} {', '.join(counts)}" for subject, counts in by_subject.items())

@@ -21,12 +21,12 @@ from harness.campaigns.hunt.groups import (
 )
 from harness.campaigns.journal import read_entries
 from harness.campaigns.shrinking.real_trials import can_repeat
-from harness.plugins.applications.checking.result import format_result_counts
 from harness.printing import command_line, display_path
 from harness.report.template import rendered
 from harness.results import write_whole
 from harness.spec import FLAGS
 from harness.verdicts import VERDICT_NAMES
+from harness.wording.conclusion import format_result_counts
 from harness.wording.sentences import format_count
 
 PAGE: Final = "index.html"

@@ -11,15 +11,6 @@ from harness.cli.output.screen import Line, copyable_line, paragraph
 from harness.history.results import NOT_TESTED, Verdict
 from harness.judging.basis import shown_basis
 from harness.manual import with_installed_pages
-from harness.plugins.applications.checking.result import (
-    check_result,
-    finding_of,
-    further_possible_of,
-    guide_of,
-    possible_of,
-    result_name,
-    with_guide,
-)
 from harness.printing import Styled
 from harness.verdicts import VERDICT_NAMES
 from harness.violations.harm import format_harm_counts, harm_order
@@ -42,13 +33,7 @@ STATUSES: Final = {
 
 
 def check_status(name: str, check: Verdict) -> str:
-    return UNTESTED if check.is_untested else _check_result(name, check)
-
-
-def _check_result(name: str, check: Verdict) -> str:
-    if check.of_application:
-        return check_result(name, check)
-    return result_name(check.valid) if check.judged else "measured"
+    return UNTESTED if check.is_untested else check.status(name)
 
 
 def _check_title(check_id: str, check: Verdict) -> str:
@@ -63,9 +48,9 @@ def _basis_note(check: Verdict) -> str:
 def _check_paragraph(check_id: str, check: Verdict) -> list[Line]:
     status = check_status(check_id, check)
     heading = Styled(f"{_check_title(check_id, check)} [{check_id}]{_basis_note(check)}", bold=True)
-    text = _difference_counts(check) or with_installed_pages(finding_of(check))
+    text = _difference_counts(check) or with_installed_pages(check.finding)
     lines = paragraph(Styled(status, STATUSES[status]), heading, text) + difference_lines(check)
-    guide = guide_of(check)
+    guide = check.guide
     return lines + (copyable_line("", with_installed_pages(f"see {guide}")) if guide else [])
 
 
@@ -128,11 +113,11 @@ def check_rows(checks: Mapping[str, Verdict], first: str = "", above: str = "") 
     for name, check in sorted(
         _by_harm(checks), key=lambda each: (rank.get(check_status(*each), 2), each[0] != first)
     ):
-        mark = VERDICT_NAMES[check.valid] if check.judged else _check_result(name, check)
+        mark = VERDICT_NAMES[check.valid] if check.judged else check.status(name)
         reason = (_difference_counts(check) or _reason_below(above, check)) + _basis_note(check)
         if screen.is_verbose():
             reason += f" [{_check_title(name, check)}]"
-        elif check.valid is True and check.brief and not possible_of(check):
+        elif check.valid is True and check.brief and not check.possible:
             reason = check.brief
         rows += labelled(mark, [f"{name}: {reason}"], STATUSES[check_status(name, check)])
         rows += unwrapped(difference_lines(check))
@@ -151,5 +136,5 @@ def _reason_below(headline: str, check: Verdict) -> str:
 
 def reason_of(check: Verdict) -> str:
     """Return why a check has its result, and the section of the manual if that is a finding."""
-    is_finding = check.valid is not True or further_possible_of(check) != possible_of(check)
-    return with_installed_pages(with_guide(finding_of(check), check) if is_finding else check.why)
+    is_finding = check.valid is not True or check.further_possible != check.possible
+    return with_installed_pages(check.with_guide(check.finding) if is_finding else check.why)

@@ -21,7 +21,7 @@ from harness.history.results import Results
 from harness.history.schema.requirements import AppliedRule
 from harness.printing import COLOUR, Styled, echo, echo_data, escape_unprintable
 from harness.verdicts import PASSED, USAGE, VERDICT_NAMES, worst_code
-from harness.wording.conclusion import Conclusion, conclude
+from harness.wording.conclusion import Conclusion, conclude, format_result_counts
 from harness.wording.sentences import format_count
 
 NUMERIC_COLUMNS: Final = (2, 4)  # indices of the right-aligned table columns
@@ -74,9 +74,7 @@ class Row(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def passed(self) -> bool:
-        """Whether the history is valid, and its application, if any, failed no check."""
-        application = self.results.application
-        return self.verdict == "valid" and (application is None or application.valid is True)
+        return self.verdict == "valid" and self.results.is_all_valid
 
     @property
     def exit_code(self) -> int:
@@ -214,11 +212,9 @@ def _with_file(row: Row, text: str) -> str:
 def _format_verdict_totals(rows: Sequence[Row]) -> str:
     verdicts = [row.verdict for row in rows]
     counts = ", ".join(f"{verdicts.count(word)} {word}" for word in dict.fromkeys(sorted(verdicts)))
-    labels = Counter(row.results.application.label for row in rows if row.results.application)
-    if labels:  # only runs have applications, and importing their code would slow down files
-        from harness.plugins.applications.checking.result import format_result_counts
-
-        counts += format_result_counts(labels)
+    counts += format_result_counts(
+        Counter(each for row in rows for each in row.results.side_labels)
+    )
     return f"{len(rows)} histories: {counts}"
 
 

@@ -20,16 +20,17 @@ from harness.cli.output.check_results import (
 from harness.cli.output.differences import differences_of
 from harness.cli.output.rows import Row, labelled
 from harness.history.record import SET_BY_HARNESS, RunRecord
-from harness.history.results import NOT_TESTED, PrincipalResult, Results, Verdict, ViolationRecord
+from harness.history.results import (
+    NOT_TESTED,
+    TIME_TO_RECOVER,
+    PrincipalResult,
+    Results,
+    Verdict,
+    ViolationRecord,
+)
 from harness.history.schema.exemptions import Excuse, exemption_clauses
 from harness.judging.impact import lost_of_acknowledged
 from harness.manual import with_installed_pages
-from harness.plugins.applications.checking.result import (
-    TIME_TO_RECOVER,
-    further_possible_of,
-    possible_of,
-    warning_text,
-)
 from harness.report import scope
 from harness.report.pass_rule import describe_requirements
 from harness.report.run_summary import Summary
@@ -212,7 +213,7 @@ def _brief_context(
 def _count_passed(checks: Mapping[str, Verdict]) -> list[str]:
     """Return the number of passed checks, and the required checks that were not tested."""
     passed = sum(check_status(name, check) == "passed" for name, check in checks.items())
-    untested = [n for n, c in checks.items() if c.is_untested and (c.judged or c.of_application)]
+    untested = [n for n, c in checks.items() if c.is_untested and not c.is_measurement]
     return [
         f"{format_count(passed, 'check')} passed (-v shows all)" if passed else "",
         f"{NOT_TESTED}: {join_with_and(untested, MAX_UNTESTED)}" if untested else "",
@@ -244,10 +245,10 @@ def _other_warnings(
 ) -> list[str]:
     """Return the warnings, without the possible findings that a printed check already states."""
     stated = {
-        warning_text(name, text, check)
+        check.warning_text(name, text)
         for name, check in printed.items()
-        for text in possible_of(check)
-        if text not in further_possible_of(check)
+        for text in check.possible
+        if text not in check.further_possible
     }
     others = (each for each in results.warnings if each not in stated and each != unrelated)
     return [with_installed_pages(each) for each in dict.fromkeys(others)]

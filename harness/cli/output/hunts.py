@@ -24,10 +24,10 @@ from harness.cli.output.screen import closing_block, copyable_line, labelled_row
 from harness.cli.output.text import LiveLine
 from harness.errors import HarnessError
 from harness.judging.baseline import bug_name
-from harness.plugins.applications.checking.result import format_result_counts
 from harness.printing import Styled, command_line, display_path, echo
 from harness.results import Run
 from harness.violations.harm import format_harm_counts, harm_label
+from harness.wording.conclusion import format_result_counts
 from harness.wording.sentences import format_count, join_with_and
 
 MAX_LISTED = 4  # names or runs of each kind; the page lists all

@@ -31,7 +31,6 @@ from harness.history.results import Results
 from harness.inputs import user_errors as users_code
 from harness.judging.baseline import BaselineOutcome, Gate, read_baseline
 from harness.judging.headline import accepted_losses
-from harness.plugins.applications.checking.result import format_result_counts, guide_of, with_guide
 from harness.printing import COLOUR, command_line, display_path, echo, echo_json
 from harness.report.junit import Suite, write_junit
 from harness.report.pass_rule import describe_gate, describe_requirements
@@ -39,6 +38,7 @@ from harness.report.run_summary import Summary, summarize
 from harness.report.summary import Row, append_fold, append_summary
 from harness.results import Run, is_replaceable
 from harness.verdicts import INTERRUPTED, PASSED, VERDICT_NAMES, worst_code
+from harness.wording.conclusion import format_result_counts
 from harness.wording.details import label_faults
 from harness.wording.sentences import format_count, join_with_and
 from harness.wording.simulation import name_simulation, simulated_versions
@@ -245,13 +245,12 @@ class Outputs:
             summary=public_summary,
         )
         self._write_junit()
-        is_clean = results.valid is True and (application is None or application.valid is True)
         row = Row(
             name=run.name,
             seed=spec.seed,
             summary=public_summary,
             report=report,
-            again="" if is_clean and outcome.code == PASSED else public.command,
+            again="" if results.is_all_valid and outcome.code == PASSED else public.command,
             application=application,
             notes=[*_weakened_fault_notes(spec.faults, results), *outcome.notes],
             simulation=results.simulation or "",
@@ -441,8 +440,7 @@ class Outputs:
         notable = [
             run
             for run in self._checked_runs
-            if run.summary.label != "valid"
-            or (run.results.application is not None and run.results.application.valid is not True)
+            if run.summary.label != "valid" or not run.results.is_all_valid
         ]
         if not notable:
             return None
@@ -453,8 +451,8 @@ class Outputs:
     def _verdict_counts(self) -> str:
         verdicts = [run.summary.verdict for run in self._checked_runs]
         counts = ", ".join(f"{verdicts.count(word)} {word}" for word in COLOUR if word in verdicts)
-        applications = filter(None, (run.results.application for run in self._checked_runs))
-        return counts + format_result_counts(Counter(each.label for each in applications))
+        labels = Counter(each for run in self._checked_runs for each in run.results.side_labels)
+        return counts + format_result_counts(labels)
 
     def _invalid_seeds(self) -> str:
         invalid = (run for run in self._checked_runs if run.results.valid is False)
@@ -506,9 +504,9 @@ def _weakened_fault_notes(faults: str, results: Results) -> list[str]:
 def _application_findings(results: Results) -> list[str]:
     """Return the application's failed checks and possible problems, each with its guide."""
     failed = [
-        with_guide(f"{name}: {check.why}", check)
+        check.with_guide(f"{name}: {check.why}")
         for name, check in results.claims.items()
-        if check.of_application and check.valid is not True and guide_of(check)
+        if check.of_application and check.valid is not True and check.guide
     ]
     return failed + (results.application.possible if results.application else [])
 
@@ -558,7 +556,7 @@ def _json_summary(
 def _json_check(check: Verdict) -> dict[str, Any]:
     fields = {"verdict": VERDICT_NAMES[check.valid], "judged": check.judged, "why": check.why}
     if check.of_application:
-        fields |= {"of_application": True, "guide": guide_of(check) or None}
+        fields |= {"of_application": True, "guide": check.guide or None}
     if check.occasion:
         fields |= {"occasion": check.occasion, "occasions": check.occasions}
     if check.unreached_limit is not None:

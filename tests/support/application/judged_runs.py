@@ -2,7 +2,6 @@
 
 from harness.history.events import Primaries
 from harness.history.operations import Position
-from harness.plugins.applications.checking.result import check_result
 from harness.plugins.applications.history.application import ApplicationEnded, Epoch, TrafficSeen
 from harness.plugins.applications.history.client_activity import ClientActivity, ItemSummary
 from harness.plugins.applications.history.lock_usage import LockUsage
@@ -105,7 +104,7 @@ class ClientRun(ApplicationRun):
 def assert_result(run, check, expected):
     """Assert that a client's check `passed`, `failed`, is `unknown`, or warns (`possible`)."""
     results = run.judge()
-    assert check_result(check, results.claims[check]) == expected, results.claims[check].why
+    assert results.claims[check].status(check) == expected, results.claims[check].why
     if expected == "failed" and (symptoms := results.claims[check].evidence.get("symptoms")):
         assert not symptoms[0]["proven"] or "is no fault if" in results.claims[check].why
     assert_exit_code(results, check, _EXIT_CODES[expected])

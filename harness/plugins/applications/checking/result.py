@@ -14,17 +14,16 @@ from harness.history.results import (
     ApplicationResult,
     Results,
     Verdict,
-    describe_result,
     missing_check,
+    result_name,
 )
 from harness.history.schema.reasons import Reason
 from harness.judging.headline import MAX_HEADLINE_CHARS
 from harness.spec import APPLICATION, Spec
-from harness.verdicts import UNKNOWN, VERDICT_NAMES, Valid, worst
+from harness.verdicts import UNKNOWN, worst
 from harness.violations.checks import is_also_of_library
 from harness.wording.sentences import format_count
 
-TIME_TO_RECOVER: Final = "time-to-recover"  # only measures, and never fails
 # The key in a check's evidence of the reason why this run could not have produced its warning.
 UNTESTED: Final = "untested"
 
@@ -58,7 +57,7 @@ def with_application_result(results: Results, spec: Spec) -> Results:
 
 def _fail_on_warnings(name: str, check: Verdict) -> Verdict:
     """Return a check as failed if it has findings without proof, or unknown if it is untested."""
-    findings = [text.removeprefix(POSSIBLE_LABEL) for text in possible_of(check)]
+    findings = [text.removeprefix(POSSIBLE_LABEL) for text in check.possible]
     check = check.as_required(needs_test=not findings)
     if not findings and check.valid is True and UNTESTED in check.evidence:
         why = f"--fail-on {name} could not be checked: {check.evidence[UNTESTED]}"
@@ -89,9 +88,7 @@ def _result_of(checks: Mapping[str, Verdict], spec: Spec) -> ApplicationResult:
     # A client-side check names the symptom, so it explains more than the exit code does.
     decisive.sort(key=lambda name: name == APPLICATION)
     possible = [
-        warning_text(name, text, check)
-        for name, check in checks.items()
-        for text in possible_of(check)
+        check.warning_text(name, text) for name, check in checks.items() for text in check.possible
     ]
     was_stopped = APPLICATION in checks and checks[APPLICATION].evidence.get("unfinished", False)
     result = result_name(valid, was_stopped=was_stopped)
@@ -116,25 +113,6 @@ def _result_of(checks: Mapping[str, Verdict], spec: Spec) -> ApplicationResult:
         checks=decisive,
         possible=possible,
     )
-
-
-def result_name(valid: Valid, *, was_stopped: bool = False) -> str:
-    """Return `passed`, `stopped`, `failed` or `unknown`; see `ApplicationResult.result`."""
-    if valid is True:
-        return "stopped" if was_stopped else "passed"
-    return VERDICT_NAMES[valid] if valid == UNKNOWN else "failed"
-
-
-def check_result(name: str, check: Verdict) -> str:
-    """Return the result of one of an application's checks.
-
-    It is that of `result_name`, or `possible` for findings without proof, or `measured`.
-    """
-    if check.valid is True and possible_of(check):
-        return "possible"
-    if check.valid is True and name == TIME_TO_RECOVER:
-        return "measured"
-    return result_name(check.valid, was_stopped=check.evidence.get("unfinished", False))
 
 
 def _outcome_clause(subject: str, result: str) -> str:
@@ -162,44 +140,3 @@ def _fit_headline(start: str, reasons: Sequence[str]) -> str:
         if len(headline) < MAX_HEADLINE_CHARS:
             return headline
     return f"{start}: {reasons[0][: MAX_HEADLINE_CHARS - len(start) - 4]}…"
-
-
-def possible_of(check: Verdict) -> list[str]:
-    """Return a check's findings that lack proof."""
-    return list(check.evidence.get("possible", ())) if check.of_application else []
-
-
-def finding_of(check: Verdict) -> str:
-    """Return a check's reason, for outputs that show the check's result next to it."""
-    return check.why.removeprefix(POSSIBLE_LABEL) if check.of_application else check.why
-
-
-def further_possible_of(check: Verdict) -> list[str]:
-    """Return the findings without proof that the check's reason does not already state."""
-    return [text for text in possible_of(check) if text not in check.why]
-
-
-def guide_of(check: Verdict) -> str:
-    """Return the section of the manual on a check's findings, or "" if it has no findings."""
-    has_findings = check.valid is not True or possible_of(check)
-    return str(check.evidence.get("guide", "")) if has_findings else ""
-
-
-def with_guide(text: str, check: Verdict) -> str:
-    """Append the section of the manual on a check's findings, if any, to a sentence about them."""
-    guide = guide_of(check)
-    return f"{text} (see {guide})" if guide else text
-
-
-def warning_text(name: str, finding: str, check: Verdict) -> str:
-    """Return a finding without proof, with the id by which users can fail on it or accept it."""
-    return with_guide(f"{finding} [{name}]", check)
-
-
-def format_result_counts(runs_by_label: Mapping[str, int]) -> str:
-    """Return a suffix for the totals of several runs, such as `; application failed in 2`."""
-    by_subject: dict[str, list[str]] = {}
-    for label, count in sorted(runs_by_label.items()):
-        subject, _, result = label.rpartition(" ")
-        by_subject.setdefault(subject, []).append(f"{describe_result(result)} in {count:,}")
-    return "".join(f"; {subject} {', '.join(counts)}" for subject, counts in by_subject.items())
