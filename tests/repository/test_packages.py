@@ -70,6 +70,8 @@ def test_the_wheel_contains_only_the_packages(built: Path) -> None:
     assert f"{info}/licenses/LICENSE" in names
     every = {str(p.relative_to(ROOT)) for p in ROOT.glob("[ht]ar*/**/*.py")}
     assert every <= set(names)
+    plugin_files = ROOT.glob("harness/plugins/**/*.*")
+    assert {str(p.relative_to(ROOT)) for p in plugin_files if p.suffix != ".pyc"} <= set(names)
 
 
 @pytest.mark.timeout(900)

@@ -59,6 +59,7 @@ SOURCES = (
     "harness/nemesis",
     "harness/workloads",
     "harness/redis",
+    "harness/plugins",
     "targets/replicated",
 )
 READERS_OF_SIMULATED = {
