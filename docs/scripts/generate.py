@@ -12,7 +12,6 @@ import tomllib
 from collections.abc import Callable, Iterable, Mapping
 from functools import partial
 from pathlib import Path
-from typing import get_args
 
 import anomalies
 import msgspec
@@ -292,7 +291,7 @@ def fields_table(struct: type[msgspec.Struct]) -> str:
 
 def events_table() -> str:
     kinds = {f"{events.START}FAULT": events.FaultBegan, f"{events.STOP}FAULT": events.FaultEnded}
-    kinds |= {kind.NAME: kind for kind in get_args(events.RunEventPayload)}
+    kinds |= events.run_event_types()
     rows = (
         [f"`{name}`", f"`{kind.__name__}`", (kind.__doc__ or "").partition("Attributes:")[0]]
         for name, kind in kinds.items()

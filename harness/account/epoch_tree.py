@@ -11,7 +11,7 @@ import math
 from collections.abc import Iterator, Sequence
 from typing import Final, NamedTuple
 
-from harness.plugins.applications.history.application import Epoch
+from harness.history.event_types.epochs import Epoch
 
 WHOLE: Final = math.inf  # an offset beyond every write of an epoch
 

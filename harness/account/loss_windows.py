@@ -18,10 +18,10 @@ from harness.account.primaries import Primaries
 from harness.account.service import new_primary_at
 from harness.account.stops import stops_of
 from harness.history.columns import OPEN
+from harness.history.event_types.plugin_events import ClientReport
 from harness.history.operations import Pair
 from harness.history.recorded import Recorded
 from harness.history.table import OperationTable
-from harness.plugins.applications.history.client_activity import REFUSED, ClientActivity
 
 # Errors of servers that refuse every write. A conflict or a redirection concerns only some keys.
 _REFUSAL: Final = re.compile(
@@ -149,13 +149,11 @@ def _refusals(recorded: Recorded, node: str | None) -> Iterator[tuple[int, int]]
     if not recorded.is_traffic:  # unlike an application, these workloads queue only valid commands
         aborted = _times(own.with_error(lambda error: error.startswith("EXECABORT")))
         errors += [each for each in aborted if not migrations.possibly_active(*each)]
-    # An application's operations lack its attempts to connect, and errors inside transactions.
-    for activity in (event.what for event in recorded.events.of(ClientActivity)):
-        times = (time for span in activity.unavailable.get(node, ()) for time in span)
+    for report in (event.what for event in recorded.events.of(ClientReport)):
+        times = (time for span in report.unavailable_intervals().get(node, ()) for time in span)
         errors += [(time, time) for time in times if not migrations.possibly_active(time)]
-        for streak in activity.streaks:
-            if streak.node == node and streak.code in (REFUSED, "READONLY"):
-                (closed if streak.code == REFUSED else errors).extend((t, t) for t in streak.times)
+        errors += [(time, time) for time in report.refused_writes(node)]
+        closed += [(time, time) for time in report.refused_connections(node)]
     yield from _times(own.where(lambda p: p.outcome.role == "replica"))
     # These faults may refuse one client on behalf of a node that still serves the others.
     forged, blocked = faults.tagged("forges-replies"), faults.tagged("blocks-clients")

@@ -14,9 +14,9 @@ from harness.account.epoch_tree import EpochTree, Fork
 from harness.account.faults import Faults
 from harness.account.restarts import Restart, possible_restarts
 from harness.history.columns import OPEN
+from harness.history.event_types.epochs import Epoch
 from harness.history.event_types.replication_polls import ReplicationPolled, ReplicationReply
 from harness.history.recorded import Recorded
-from harness.plugins.applications.history.application import Epoch
 
 
 class Term(Epoch, kw_only=True):

@@ -8,9 +8,9 @@ from harness.account.intervals import Window, clipped, complement, merged
 from harness.account.primaries import Primaries
 from harness.account.promotions import PROMOTION_DETECTION_DELAY_NS
 from harness.history.columns import OPEN
+from harness.history.event_types.plugin_events import ClientReport
 from harness.history.fault_timeline import FaultSpan
 from harness.history.recorded import Recorded
-from harness.plugins.applications.history.client_activity import ClientActivity
 
 # The harness polls the primaries and roles, so it may see a change this much later than a client.
 POLL_DELAY_NS: Final = 500_000_000
@@ -118,8 +118,8 @@ def _states(recorded: Recorded) -> dict[str, ServiceState]:
     down[""] = complement(maybe_up, 0, OPEN) if down else []
     refusing = [
         span
-        for event in recorded.events.of(ClientActivity)
-        for spans in event.what.unavailable.values()
+        for event in recorded.events.of(ClientReport)
+        for spans in event.what.unavailable_intervals().values()
         for span in spans
     ]
     lulls = [(a, b) for a, b in complement(disrupted, 0, OPEN) if b - a < 2 * POLL_DELAY_NS]

@@ -1,18 +1,16 @@
 """The write outages of a run, in the whole database, in each shard and for each client."""
 
 from bisect import bisect_left, bisect_right
-from collections.abc import Callable, Iterator, Mapping, Sequence
-from dataclasses import dataclass, replace
+from collections.abc import Iterator, Mapping
+from dataclasses import replace
+from typing import Protocol, runtime_checkable
 
-from harness.account.attempts import PROMPT_NS, Attempt, Attempts
+from harness.account.attempts import PROMPT_NS, Attempts
 from harness.account.outages import MIN_OUTAGE_NS, RESOLUTION_NS, Outage, OutageFinder
 from harness.account.service import ServiceState
-from harness.account.shards import Shards
+from harness.history.event_types.plugin_events import ClientReport
 from harness.history.events import FinalBegan
 from harness.history.recorded import Recorded
-from harness.plugins.applications.history.application import ApplicationEnded
-
-AttemptsOf = Callable[[Recorded], Sequence[Attempt]]
 
 
 class WriteOutages:
@@ -49,13 +47,6 @@ class WriteOutages:
         self.by_client: dict[str, list[Outage]] = {}
         self.client_attempts: dict[str, Attempts] = {}
 
-    @classmethod
-    def of(
-        cls, recorded: Recorded, attempts: AttemptsOf, slow_ns: int = MIN_OUTAGE_NS
-    ) -> WriteOutages:
-        """Return the outages of an application or a library."""
-        return recorded.derived(_OfProgram(attempts, slow_ns))
-
     def of_database(self) -> Iterator[tuple[str, Outage]]:
         """Yield each outage with its shard, which is "" for the whole database."""
         if len(self.by_shard) > 1:
@@ -79,41 +70,18 @@ class WriteOutages:
         )
 
 
+@runtime_checkable
+class ReportsOutages(Protocol):
+    """A workload that finds its own outages, because its operations do not show every attempt."""
+
+    def write_outages(self, recorded: Recorded, slow_ns: int, /) -> WriteOutages:
+        """Return the outages, in which a reply that takes `slow_ns` counts as a failure."""
+        ...
+
+
 def program_finder(recorded: Recorded, slow_ns: int = MIN_OUTAGE_NS) -> OutageFinder:
-    """Return the finder for an application or a library, which may continue after healing."""
-    ends = [event.time for event in recorded.events.of(ApplicationEnded)]
+    """Return the finder for clients that may be idle, and may continue after healing."""
+    ends = [event.time for event in recorded.events.of(ClientReport) if event.what.ends_attempts]
     ends += [event.time for event in recorded.events.of(FinalBegan)]
     end, state = min(ends, default=recorded.ended_at), ServiceState.of(recorded)
     return OutageFinder(clients="program", end=end, state=state, slow_ns=slow_ns)
-
-
-@dataclass(frozen=True)
-class _OfProgram:
-    """Derives a program's outages, and is the key under which its checks share them."""
-
-    attempts: AttemptsOf
-    slow_ns: int
-
-    def __call__(self, recorded: Recorded) -> WriteOutages:
-        finder, shards = program_finder(recorded, self.slow_ns), Shards.of(recorded)
-        attempts = [each for each in self.attempts(recorded) if each.began <= finder.end]
-        by_shard: dict[str, list[Attempt]] = {}
-        by_client: dict[str, list[Attempt]] = {}
-        for each in attempts:
-            if shards.ranges:
-                shard = each.shard if each.key is None else shards.of_key(each.key)
-                by_shard.setdefault(shard, []).append(each)
-            if each.caller is not None:
-                by_client.setdefault(f"caller {each.caller}", []).append(each)
-            elif each.connection is not None:
-                by_client.setdefault(f"connection {each.connection}", []).append(each)
-        columns = {shard: Attempts.of(own) for shard, own in by_shard.items()}
-        found = WriteOutages(recorded, finder, Attempts.of(attempts), columns)
-        for name, own in by_client.items():
-            of_client = finder
-            if own[0].caller is None:
-                closed = min(finder.end, max(each.ended for each in own))
-                of_client = replace(finder, clients="connection", end=closed)
-            found.client_attempts[name] = Attempts.of(own)
-            found.by_client[name] = of_client.find(found.client_attempts[name])
-        return found

@@ -22,6 +22,7 @@ from harness.checkers.durability.write_risk import RiskWindow, WriteTimes, failo
 from harness.checkers.migration_summary import summarize_migrations
 from harness.checkers.missed_shards import missed_shards
 from harness.history.event_types.observations import FAULT_EFFECTS, BlindSpot
+from harness.history.event_types.plugin_events import ClientReport
 from harness.history.events import ReplicasCompared, SlotsSeen, SnapshotRestored
 from harness.history.fault_timeline import BUS_LINK_SUFFIX, ONLY_PAUSED, FaultSpan
 from harness.history.operations import Op, Pair
@@ -35,7 +36,6 @@ from harness.history.results import (
     Scope,
 )
 from harness.history.table import OperationTable, aspect_of
-from harness.plugins.applications.history.application import TrafficSeen
 from harness.wording import remedies
 from harness.wording.sentences import (
     describe_direct_link,
@@ -115,8 +115,7 @@ def count_own_reads(recorded: Recorded) -> int:
 
 
 def _omitted_own_reads(recorded: Recorded) -> int:
-    found = (event.what.verified for event in recorded.events.of(TrafficSeen))
-    return sum(verified.omitted_final_reads for verified in found if verified is not None)
+    return sum(event.what.omitted_final_reads() for event in recorded.events.of(ClientReport))
 
 
 def _without_own_reads(table: OperationTable, recorded: Recorded) -> OperationTable:
@@ -127,13 +126,9 @@ def _without_own_reads(table: OperationTable, recorded: Recorded) -> OperationTa
 
 
 def omitted_operations(recorded: Recorded) -> dict[str, int]:
-    """Return, by kind, how many successful operations the history omits.
-
-    For a large recording of an application, the history keeps only a sample of the operations that
-    were already verified.
-    """
-    found = (event.what.verified for event in recorded.events.of(TrafficSeen))
-    return next((verified.omitted for verified in found if verified is not None), {})
+    """Return, by kind, how many successful operations the history omits."""
+    found = (event.what.omitted_operations() for event in recorded.events.of(ClientReport))
+    return next(filter(None, found), {})
 
 
 def untested(found: Scope, record: RunRecord, *, has_loss: bool = False) -> Iterator[str]:

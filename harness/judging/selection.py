@@ -5,16 +5,15 @@ from typing import Final
 
 from harness.account.attempts import (
     PipelinesRequests,
-    ReportsAttempts,
     change_test,
     known_write_test,
     wait_test,
     write_test,
 )
 from harness.account.lost_writes import known_lost_writes
+from harness.account.write_outages import ReportsOutages
 from harness.checkers.coverage import Coverage
 from harness.checkers.datatypes.expiry import WithoutClockTolerance, has_clock_faults
-from harness.checkers.durability.interference import UnrecordedTraffic
 from harness.checkers.durability.reloaded_files import RELOAD_CHECK, ReloadedFiles
 from harness.checkers.durability.wait_durability import WaitDurability
 from harness.checkers.empty_shards import EmptyShardFaults
@@ -45,6 +44,7 @@ from harness.inputs.description import REPLICA_PROMISES
 from harness.judging.not_recorded import replace_unsupported
 from harness.judging.requirements import under_write_concern
 from harness.plugins.applications.checking.exit_code import ExitCode
+from harness.plugins.applications.checking.unrecorded_traffic import UnrecordedTraffic
 from harness.spec import ALL, Spec
 from harness.violations.checks import CHECKS
 from harness.workloads.base import Scripted, Workload
@@ -118,7 +118,7 @@ def _generic_checkers(
         steady=not spec.is_recorded,
         primary_part=workload.primary_part if has_parts else None,
         timed_requests=timed_requests,
-        attempts=workload.write_attempts if isinstance(workload, ReportsAttempts) else None,
+        outages=workload.write_outages if isinstance(workload, ReportsOutages) else None,
         lost_writes=lambda run: known_lost_writes(run, workload),
         wrote=known_write_test(workload),
         changed=change_test(workload),

@@ -1,6 +1,7 @@
 """The servers' state decides a limit between an outage's bounds, and all checks agree on them."""
 
 import random
+from functools import partial
 
 import pytest
 
@@ -12,6 +13,7 @@ from harness.history.results import Results
 from harness.judging.impact import summarize_impact
 from harness.plugins.applications.checking.attempts import application_attempts
 from harness.plugins.applications.checking.connections import InterruptionChecker
+from harness.plugins.applications.checking.program_outages import program_outages
 from harness.plugins.applications.checking.symptoms.time_to_recover import TimeToRecover
 from harness.plugins.applications.history.application import ApplicationEnded
 from harness.plugins.applications.history.client_activity import REFUSED, ClientActivity
@@ -50,7 +52,7 @@ def run_of(succeeded, refused, faults, fault="kill", end=60):
 
 
 def check(run, limit_s=10):
-    return Availability(limit_s, attempts=application_attempts).check(run)
+    return Availability(limit_s, outages=partial(program_outages, application_attempts)).check(run)
 
 
 CASES = {

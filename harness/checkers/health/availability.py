@@ -11,7 +11,7 @@ from harness.account.faults import Faults
 from harness.account.intervals import Window, merged
 from harness.account.outages import MIN_OUTAGE_NS, RESOLUTION_NS
 from harness.account.primary_operations import PartsOf, PrimaryOperations
-from harness.account.write_outages import AttemptsOf, WriteOutages
+from harness.account.write_outages import WriteOutages
 from harness.checkers.health.available_time import measure_available_time
 from harness.checkers.health.hidden_outages import could_hide_outage
 from harness.checkers.health.longest_outage import (
@@ -46,7 +46,7 @@ class Availability:
             may be idle, the share of available time cannot be measured.
         primary_part: Returns the part of an operation that the primary served; see `Workload`.
         timed_requests: Returns the requests of a scenario, which replace its `primary_part`.
-        attempts: Returns the attempts to write, if they differ from the operations. The clients are
+        outages: Returns the outages, if the operations do not show every attempt. The clients are
             then not steady, and the limit also applies to each caller and connection.
         lost_writes: Returns the acknowledged writes that were lost, or None if they are not known.
         wrote: Returns whether a successful operation changed anything; None if that is not known.
@@ -63,7 +63,7 @@ class Availability:
         steady: bool = True,
         primary_part: Callable[[Pair], Pair | None] | None = None,
         timed_requests: PartsOf | None = None,
-        attempts: AttemptsOf | None = None,
+        outages: Callable[[Recorded, int], WriteOutages] | None = None,
         lost_writes: Callable[[Recorded], Sequence[Pair] | None] = lambda recorded: None,
         wrote: Callable[[Op], bool | None] = lambda op: True,
         wait_of: WaitOf | None = None,
@@ -72,8 +72,8 @@ class Availability:
         self._max_outage_s = max_outage_s
         self._reads = reads
         self._keys_of = keys_of
-        self._steady = steady and attempts is None
-        self._attempts = attempts
+        self._steady = steady and outages is None
+        self._outages = outages
         self._parts_of = timed_requests
         if timed_requests is None and primary_part is not None:
             self._parts_of = lambda pair: [part] if (part := primary_part(pair)) else []
@@ -164,8 +164,8 @@ class Availability:
     ) -> WriteOutages:
         slow_ns = RESOLUTION_NS if self._steady else MIN_OUTAGE_NS
         slow_ns = max(1, round(min(slow_ns, self._limit_ns)))
-        if self._attempts is not None:
-            return WriteOutages.of(recorded, self._attempts, slow_ns)
+        if self._outages is not None:
+            return self._outages(recorded, slow_ns)
         operations = operations or self._operations(recorded, locked_out)
         return operations.write_outages(slow_ns, steady=self._steady)
 

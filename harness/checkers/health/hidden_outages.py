@@ -8,10 +8,16 @@ from harness.account.intervals import Window
 from harness.account.outages import Outage
 from harness.account.shards import Shards
 from harness.account.write_outages import WriteOutages
-from harness.history.event_types.observations import ACCESS, LOGIN, OPERATIONS, TIMING, BlindSpot
+from harness.history.event_types.observations import (
+    ACCESS,
+    HALF_OPEN,
+    LOGIN,
+    OPERATIONS,
+    TIMING,
+    BlindSpot,
+)
+from harness.history.event_types.plugin_events import ClientReport
 from harness.history.recorded import Recorded
-from harness.plugins.applications.history.application import DriverCalled
-from harness.plugins.applications.history.client_activity import HALF_OPEN
 
 
 def could_hide_outage(
@@ -20,8 +26,8 @@ def could_hide_outage(
     """Return whether an outage above the limit fits into a blind spot."""
     if spot.observation == ACCESS and spot.where != LOGIN:
         return False  # the attempts that fail on a broken route count as an outage
-    # A driver's calls show every attempt, whatever the recording of its traffic lacks.
-    if spot.observation != TIMING and recorded.events.of(DriverCalled):
+    reports = (event.what for event in recorded.events.of(ClientReport))
+    if spot.observation != TIMING and any(each.lists_every_attempt for each in reports):
         return False
     # A refused login is no attempt to write, so the clients may have run beyond the last attempt.
     end = max(writes.until, recorded.clients_stopped_at) if spot.where == LOGIN else writes.until

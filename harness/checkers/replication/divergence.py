@@ -9,10 +9,10 @@ from harness.checkers.deadlines import Deadline, max_recovery_of
 from harness.checkers.findings import Findings
 from harness.checkers.health.stalls import Stalls
 from harness.checkers.verdict import UNKNOWN, Verdict
+from harness.history.event_types.plugin_events import ClientReport
 from harness.history.events import Difference, ReplicasCompared
 from harness.history.recorded import Recorded
 from harness.history.schema.exemptions import Excuse, exempt
-from harness.plugins.applications.history.application import TrafficSeen
 from harness.violations import TYPES
 from harness.wording.sentences import format_count, replicas_match
 
@@ -130,9 +130,11 @@ def _inconclusive_verdict(
             "the primary had none of this run's keys at the end, so comparing it with its "
             "replicas proves nothing"
         )
-        # An application may delete all its keys, so an empty primary does not make its run unknown.
-        is_application = bool(recorded.events.of(TrafficSeen))
-        return Verdict(valid=UNKNOWN, judged=not is_application, why=why, evidence=evidence)
+        # If the clients may have deleted all keys, an empty primary does not make the run unknown.
+        may_be_empty = any(
+            e.what.accounts_for_missing_keys for e in recorded.events.of(ClientReport)
+        )
+        return Verdict(valid=UNKNOWN, judged=not may_be_empty, why=why, evidence=evidence)
     return None
 
 

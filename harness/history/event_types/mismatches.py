@@ -1,8 +1,14 @@
-"""A difference between a server and its copy or reference, such as its reloaded append-only file."""
+"""A difference between a server and a copy or reference, such as its reloaded append-only file.
+
+`FileReloaded` stores both structs, so they belong to the core, which writes no `MismatchFound` as
+an event of its own.
+"""
 
 from typing import ClassVar
 
 import msgspec
+
+from harness.history.event_types.plugin_events import PluginEvent
 
 
 class Mismatch(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
@@ -32,8 +38,8 @@ class Mismatch(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     logged: str = ""
 
 
-class MismatchFound(msgspec.Struct, frozen=True, kw_only=True):
-    """A mismatch, and the commands that led to it if they are known.
+class MismatchFound(PluginEvent, frozen=True, kw_only=True):
+    """A mismatch in a run of `differential`, and the commands that led to it.
 
     Attributes:
         at: When the mismatch was observed, in nanoseconds since the clients began.

@@ -36,6 +36,8 @@ OBSERVATIONS: Final = frozenset(
     }
 )
 LOGIN: Final = "login"  # `BlindSpot.where` if access failed because a login was refused
+# Follows the node in `BlindSpot.where` if the missing attempts are those on half-open connections.
+HALF_OPEN: Final = "/half-open"
 # Begins `BlindSpot.what` if that login was an application's or a driver's. The text is stored.
 PROGRAM_LOGIN_REFUSED: Final = "a server refused the program's login"
 

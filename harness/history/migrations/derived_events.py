@@ -19,7 +19,6 @@ from harness.history.events import Alarm, Crashed, CrashKind, Doubt, Event, Even
 from harness.history.fault_table import facts_in
 from harness.history.fault_timeline import fault_spans
 from harness.history.server_logs.crash_reports import UNKNOWN_CAUSE, find_crashes
-from harness.plugins.applications.history.client_activity import ClientActivity, unobserved_attempts
 
 if TYPE_CHECKING:
     from harness.history.record import RunRecord
@@ -95,7 +94,7 @@ def _unobserved_refusals(events: Events, record: RunRecord | None) -> Iterator[E
     """
     shards = record.found.shards if record is not None and record.found is not None else []
     shard_of = {node: shard.name for shard in shards for node in shard.nodes}
-    for event in events.of(ClientActivity):
+    for event in events.tagged("clients"):
         for node, since in event.what.unobserved.items():
             ends = [
                 start
@@ -106,7 +105,7 @@ def _unobserved_refusals(events: Events, record: RunRecord | None) -> Iterator[E
             faults = fault_spans(events, facts_in(record))
             ends.append(max((f.healing or 0 for f in faults if f.began <= since), default=0))
             until = min((end for end in ends if end > since), default=None)
-            yield replace(event, what=unobserved_attempts(node, since, until))
+            yield replace(event, what=event.what.blind_spot(node, until))
 
 
 def _with_command(event: Event[Any]) -> Event[Any]:

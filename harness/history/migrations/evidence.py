@@ -5,12 +5,9 @@ unknown, so the checkers can assume a current recording.
 """
 
 from collections.abc import Iterator
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 from harness.history.events import Ended, Events, FaultBegan
-from harness.plugins.applications.history.application import DriverCalled, TrafficSeen
-from harness.plugins.applications.history.client_activity import ClientActivity
-from harness.plugins.applications.history.session_continuity import SessionContinuity
 
 
 class MissingEvidence(NamedTuple):
@@ -34,14 +31,14 @@ def missing_evidence(events: Events) -> Iterator[MissingEvidence]:
     """Yield what a complete run lacks. A run that ended early is unknown for that reason."""
     if not events.of(Ended):
         return
-    for traffic in events.of(TrafficSeen)[:1]:
+    for traffic in events.tagged("traffic")[:1]:
         yield from _of_traffic(traffic.what)
         yield from _of_clients(events)
-    if (calls := events.of(DriverCalled)) and calls[-1].what.until is None:  # up to release 0.3
+    if (calls := events.tagged("calls")) and calls[-1].what.until is None:  # up to release 0.3
         yield MissingEvidence("when the database recovered", ("callers",))
 
 
-def _of_traffic(traffic: TrafficSeen) -> Iterator[MissingEvidence]:
+def _of_traffic(traffic: Any) -> Iterator[MissingEvidence]:
     sample = traffic.verified
     if traffic.epochs is None:  # up to release 0.4
         positions = "the positions of the application's writes"
@@ -54,7 +51,7 @@ def _of_traffic(traffic: TrafficSeen) -> Iterator[MissingEvidence]:
 
 def _of_clients(events: Events) -> Iterator[MissingEvidence]:
     of_items, of_consumers = ("lost-items", "duplicate-deliveries"), ("stalled", "resubscribed")
-    activity = next((each.what for each in events.of(ClientActivity)), None)
+    activity = next((each.what for each in events.tagged("clients")), None)
     if activity is None:  # up to release 0.3
         checks = *of_items, *of_consumers, "stuck", "stale-primary", "time-to-recover"
         yield MissingEvidence("the activity of the clients", checks)
@@ -64,5 +61,5 @@ def _of_clients(events: Events) -> Iterator[MissingEvidence]:
             yield MissingEvidence("a ledger of items", of_consumers, of_application=True)
     if activity is None or activity.locks is None:  # up to release 0.9
         yield MissingEvidence("the application's locks", ("two-holders",))
-    if not events.of(SessionContinuity):  # up to release 0.4
+    if not events.tagged("session-continuity"):  # up to release 0.4
         yield MissingEvidence("the clients' reconnections", ("session-state", "connection-leak"))

@@ -9,6 +9,7 @@ from contextlib import AbstractAsyncContextManager
 from pathlib import Path
 
 from harness.account.attempts import Attempt
+from harness.account.write_outages import WriteOutages
 from harness.checkers.verdict import Checker
 from harness.errors import UsageError
 from harness.generators import Generator
@@ -33,6 +34,7 @@ from harness.plugins.applications.checking.error_replies import ErrorReplies
 from harness.plugins.applications.checking.formatting import connection_of
 from harness.plugins.applications.checking.kept_writes import AcknowledgedWritesChecker
 from harness.plugins.applications.checking.linearizable_replies import LinearizableReplies
+from harness.plugins.applications.checking.program_outages import program_outages
 from harness.plugins.applications.checking.replicas import ReplicaValuesChecker
 from harness.plugins.applications.checking.symptoms.continuity import ConnectionLeak, SessionState
 from harness.plugins.applications.checking.symptoms.items import DuplicateDeliveries, LostItems
@@ -170,6 +172,9 @@ class Application(UsesCommands):
     def write_attempts(self, recorded: Recorded, /) -> Sequence[Attempt]:
         """Return the attempts from which the check `availability` finds outages."""
         return application_attempts(recorded, self.keys_of)
+
+    def write_outages(self, recorded: Recorded, slow_ns: int, /) -> WriteOutages:
+        return program_outages(self.write_attempts, recorded, slow_ns)
 
     def intended_wait_s(self, op: Op, /) -> float:
         return blocking_wait_s(recorded_commands.command_of(op).args)

@@ -2,9 +2,10 @@
 
 import pytest
 
-from harness.checkers.durability.interference import UnrecordedTraffic, excuse_interference
+from harness.checkers.durability.interference import excuse_interference
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.schema.reasons import Reason
+from harness.plugins.applications.checking.unrecorded_traffic import UnrecordedTraffic
 from harness.plugins.applications.history.application import UnrecordedTrafficSeen
 from tests.support.timelines import timeline
 

@@ -3,11 +3,12 @@
 import pytest
 
 from harness.generators import seconds
+from harness.history.event_types.epochs import Epoch
 from harness.history.events import FaultBegan, FaultEnded, Primaries
 from harness.history.operations import Position
 from harness.history.recorded import Recorded
 from harness.plugins.applications.checking.symptoms.stale_primary import StalePrimary
-from harness.plugins.applications.history.application import Epoch, TrafficSeen
+from harness.plugins.applications.history.application import TrafficSeen
 from harness.plugins.applications.history.client_activity import ClientActivity
 from harness.plugins.applications.running.phase import observation_notice
 from harness.spec import Spec

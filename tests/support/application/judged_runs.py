@@ -1,8 +1,9 @@
 """Hand-made runs of an application or a client library, for the tables of excuses."""
 
+from harness.history.event_types.epochs import Epoch
 from harness.history.events import Primaries
 from harness.history.operations import Position
-from harness.plugins.applications.history.application import ApplicationEnded, Epoch, TrafficSeen
+from harness.plugins.applications.history.application import ApplicationEnded, TrafficSeen
 from harness.plugins.applications.history.client_activity import ClientActivity, ItemSummary
 from harness.plugins.applications.history.lock_usage import LockUsage
 from tests.support.application.histories import BEGAN_MS, MS

@@ -4,11 +4,12 @@ import random
 from typing import NamedTuple
 
 from harness.history import events
+from harness.history.event_types.epochs import Epoch
 from harness.history.events import Primaries
 from harness.history.operations import Position
 from harness.history.recorded import Recorded
 from harness.plugins.applications.checking.analysis import Analysis, Analyzer
-from harness.plugins.applications.history.application import Epoch, TrafficSeen
+from harness.plugins.applications.history.application import TrafficSeen
 from harness.plugins.applications.models.recorded import RecordedCommands
 from targets.engine.state import State
 from tests.support.server_histories import ServerWithClients

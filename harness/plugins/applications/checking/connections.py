@@ -14,7 +14,6 @@ import msgspec
 
 from harness.account.attempts import Attempt, Attempts
 from harness.account.outages import MIN_OUTAGE_NS, OutageFinder
-from harness.account.write_outages import AttemptsOf, WriteOutages
 from harness.checkers.findings import Findings
 from harness.checkers.health.outage_figures import describe_longest, longest_bounds
 from harness.checkers.verdict import UNKNOWN, Verdict
@@ -28,6 +27,7 @@ from harness.plugins.applications.checking.formatting import (
     connection_of,
     describe_command,
 )
+from harness.plugins.applications.checking.program_outages import AttemptsOf, program_outages
 from harness.plugins.applications.checking.symptoms.base import GUIDE
 from harness.plugins.applications.history.script_events import strip_call_numbers
 from harness.redis.command_table import BLOCKING_POPS, FLUSHES
@@ -104,7 +104,7 @@ class InterruptionChecker:
         found.sort(key=lambda each: -each.waited_s)
         recovered = [each for each in found if each.until_s is not None]
         unrecovered = [each for each in found if each.until_s is None]
-        outages = WriteOutages.of(recorded, self._attempts)
+        outages = program_outages(self._attempts, recorded)
         parts = [longest] if (longest := describe_longest(outages)) else []
         if recovered:
             parts.append(

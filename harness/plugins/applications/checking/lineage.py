@@ -30,9 +30,10 @@ from harness.checkers.durability.write_risk import (
     slot_migrations,
 )
 from harness.history.columns import OPEN
+from harness.history.event_types.epochs import Epoch
 from harness.history.recorded import Recorded
 from harness.plugins.applications.checking.operations import NO_EPOCH, AppOperation
-from harness.plugins.applications.history.application import Epoch, TrafficSeen
+from harness.plugins.applications.history.application import TrafficSeen
 
 
 class Branch:

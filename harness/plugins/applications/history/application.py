@@ -4,54 +4,20 @@ These events also report the replay of counterexamples on a fault-free server. T
 defines the other events.
 """
 
-from typing import Any, ClassVar, Final, Literal
+from collections.abc import Sequence
+from typing import Any, ClassVar, Final, Literal, override
 
 import msgspec
 
+from harness.history.event_types.epochs import Epoch
+from harness.history.event_types.plugin_events import ClientReport, PluginEvent
 from harness.plugins.applications.history.wait_outcomes import WaitOutcomes
 
 VERIFIED: Final = "verified"
 # The `how` of an unanswered command whose connection the server closed. The command cannot take
 # effect after its completion.
 SERVER_CLOSED: Final = "closed"
-
-
-class Epoch(msgspec.Struct, kw_only=True, omit_defaults=True):
-    """A period in which one server process was a primary with one replication id.
-
-    Attributes:
-        node: The name through which the first write reached the process.
-        aliases: Other names that led to the process, such as a reader endpoint.
-        process: The `run_id` of the process; empty if the server has none.
-        history: The replication id.
-        since: When the epoch was first observed, in ns.
-        until: When the epoch was last observed, in ns.
-        parent: The replication id of the history that this epoch continues, if it reported one.
-        fork: The last offset of the parent's history that this epoch contains.
-        began_empty: Whether the node had no data before the epoch's first write.
-        has_whole_aof: Whether the process loaded all writes of the previous epoch from its AOF.
-        snapshot: Which snapshot of the previous epoch the process loaded, counted from 1; 0 for the
-            snapshot with which that epoch began, and None if it was not measured.
-        is_final: Whether the final read went to this epoch.
-    """
-
-    node: str
-    shard: str
-    process: str = ""
-    history: str
-    since: int
-    until: int
-    parent: str | None = None
-    fork: int | None = None
-    began_empty: bool = False
-    has_whole_aof: bool = False
-    snapshot: int | None = None
-    is_final: bool = False
-    aliases: tuple[str, ...] = ()
-
-    @property
-    def names(self) -> tuple[str, ...]:
-        return self.node, *self.aliases
+MAX_LISTED_NAMES: Final = 3  # commands or connections in a message; the evidence has more
 
 
 class Verified(msgspec.Struct, frozen=True, kw_only=True):
@@ -81,7 +47,7 @@ class Verified(msgspec.Struct, frozen=True, kw_only=True):
     omitted_polls: int | None = None
 
 
-class TrafficSeen(msgspec.Struct, frozen=True, kw_only=True):
+class TrafficSeen(ClientReport, frozen=True, kw_only=True):
     """A summary of the recorded traffic from applications to the servers.
 
     Attributes:
@@ -110,6 +76,7 @@ class TrafficSeen(msgspec.Struct, frozen=True, kw_only=True):
     """
 
     NAME: ClassVar[str] = "traffic"
+    accounts_for_missing_keys: ClassVar[bool] = True
     connections: int = 0
     commands: int = 0
     idle: int = 0
@@ -128,8 +95,16 @@ class TrafficSeen(msgspec.Struct, frozen=True, kw_only=True):
     epochs: list[Epoch] | None = None
     unmeasured: str | None = None
 
+    @override
+    def omitted_operations(self) -> dict[str, int]:
+        return self.verified.omitted if self.verified else {}
 
-class UnrecordedTrafficSeen(msgspec.Struct, frozen=True, kw_only=True):
+    @override
+    def omitted_final_reads(self) -> int:
+        return self.verified.omitted_final_reads if self.verified else 0
+
+
+class UnrecordedTrafficSeen(ClientReport, frozen=True, kw_only=True):
     """Traffic from programs that bypassed the recorder by using other addresses.
 
     Attributes:
@@ -147,12 +122,37 @@ class UnrecordedTrafficSeen(msgspec.Struct, frozen=True, kw_only=True):
     readers: list[str] = []
     untold: str | None = None
 
+    @override
+    def unrecorded_writes(self) -> str:
+        for node, counts in self.written.items():
+            commands = sorted(counts, key=lambda name: -counts[name])
+            what = truncated_list(
+                [
+                    f"{'up to ' if n in self.of_scripts else ''}{counts[n]} {n.upper()}"
+                    for n in commands
+                ]
+            )
+            who = f" from {truncated_list(self.writers)}" if self.writers else ""
+            return f"programs that bypassed the recording proxy also wrote to {node}: {what}{who}"
+        return (
+            "programs that bypassed the recording proxy may have written to the servers, because "
+            f"{self.untold}"
+            if self.untold
+            else ""
+        )
+
+
+def truncated_list(texts: list[str]) -> str:
+    return ", ".join(texts[:MAX_LISTED_NAMES]) + (
+        f" and {len(texts) - MAX_LISTED_NAMES} more" if texts[MAX_LISTED_NAMES:] else ""
+    )
+
 
 # Begins the `Doubt` of a run whose application made no write.
 NO_WRITES_PREFIX: Final = "the application sent "
 
 
-class ApplicationEnded(msgspec.Struct, frozen=True, kw_only=True):
+class ApplicationEnded(ClientReport, frozen=True, kw_only=True):
     """The application that generated the workload has finished.
 
     Attributes:
@@ -167,6 +167,7 @@ class ApplicationEnded(msgspec.Struct, frozen=True, kw_only=True):
     """
 
     NAME: ClassVar[str] = "application"
+    ends_attempts: ClassVar[bool] = True
     code: int | None = None
     runs: int = 0
     failed: int = 0
@@ -175,6 +176,15 @@ class ApplicationEnded(msgspec.Struct, frozen=True, kw_only=True):
     output: list[str] = []
     longest_s: float = 0.0
     unfinished_s: float = 0.0
+
+    @override
+    def why_no_faults(self, doubts: Sequence[str]) -> str:
+        if any(each.startswith(NO_WRITES_PREFIX) for each in doubts):
+            return "faults begin after the application's first write"
+        return (
+            "the application ended before the first fault; keep it running longer, for example "
+            "with --for 60s"
+        )
 
 
 class DriverCall(msgspec.Struct, frozen=True, array_like=True):
@@ -196,7 +206,7 @@ class DriverCall(msgspec.Struct, frozen=True, array_like=True):
     error: str | None = None
 
 
-class DriverCalled(msgspec.Struct, frozen=True, kw_only=True):
+class DriverCalled(ClientReport, frozen=True, kw_only=True):
     """A batch of calls that the client library under test has made.
 
     Attributes:
@@ -207,6 +217,7 @@ class DriverCalled(msgspec.Struct, frozen=True, kw_only=True):
     """
 
     NAME: ClassVar[str] = "calls"
+    lists_every_attempt: ClassVar[bool] = True
     calls: list[DriverCall] = []
     client: str | None = None
     until: int | None = None
@@ -231,7 +242,7 @@ class ReplayedReply(msgspec.Struct, frozen=True):
     reply: Any = None
 
 
-class Replayed(msgspec.Struct, frozen=True, kw_only=True):
+class Replayed(PluginEvent, frozen=True, kw_only=True):
     """Counterexamples were replayed on a fault-free server.
 
     Attributes:

@@ -6,11 +6,13 @@ contains the names of commands, keys and channels but no values except the start
 All times are history times in ns.
 """
 
-from typing import ClassVar, Final, Literal
+from collections.abc import Mapping, Sequence
+from typing import ClassVar, Final, Literal, override
 
 import msgspec
 
-from harness.history.event_types.observations import CONNECTION_ATTEMPTS, BlindSpot
+from harness.history.event_types.observations import CONNECTION_ATTEMPTS, HALF_OPEN, BlindSpot
+from harness.history.event_types.plugin_events import ClientReport
 from harness.plugins.applications.history.lock_usage import LockUsage
 
 # Failures that have no error code, because the server sent no reply.
@@ -19,8 +21,6 @@ NO_REPLY: Final = "no reply"
 CONNECTING: Final = "connecting"  # an unanswered connection attempt, counted at every poll
 Span = tuple[int, int]
 MIN_GRACE_NS: Final = 3_000_000_000  # a shorter symptom never proves that a client failed
-# Follows the node in `BlindSpot.where` if the missing attempts are those on half-open connections.
-HALF_OPEN: Final = "/half-open"
 # Follows the process in `BlindSpot.where` if attempts hung at a Sentinel or at a node not in use.
 HANGING_ELSEWHERE: Final = "/hanging"
 
@@ -362,7 +362,7 @@ class CommandActivity(msgspec.Struct, frozen=True, kw_only=True):
     pause: int = 0
 
 
-class ClientActivity(msgspec.Struct, frozen=True, kw_only=True):
+class ClientActivity(ClientReport, frozen=True, kw_only=True):
     """A summary of the application's traffic and connection attempts, without the final read.
 
     Attributes:
@@ -399,3 +399,23 @@ class ClientActivity(msgspec.Struct, frozen=True, kw_only=True):
     commands: list[CommandActivity] = []
     items: ItemSummary | None = None
     locks: LockUsage | None = None
+
+    @override
+    def unavailable_intervals(self) -> Mapping[str, Sequence[Span]]:
+        return self.unavailable
+
+    @override
+    def refused_writes(self, node: str) -> Sequence[int]:
+        return self._failure_times(node, "READONLY")
+
+    @override
+    def refused_connections(self, node: str) -> Sequence[int]:
+        return self._failure_times(node, REFUSED)
+
+    def _failure_times(self, node: str, code: str) -> list[int]:
+        streaks = (each for each in self.streaks if (each.node, each.code) == (node, code))
+        return [time for each in streaks for time in each.times]
+
+    def blind_spot(self, node: str, until: int | None) -> BlindSpot:
+        """Return the blind spot for a node in `unobserved`, which the migrations derive."""
+        return unobserved_attempts(node, self.unobserved[node], until)

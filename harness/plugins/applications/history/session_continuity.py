@@ -7,6 +7,8 @@ from typing import ClassVar, Final, Literal
 
 import msgspec
 
+from harness.history.event_types.plugin_events import PluginEvent
+
 SESSIONS: Final = "sessions"  # `BlindSpot.where` if session state exceeded a size limit
 StateKind = Literal["database", "watch", "transaction", "subscription", "tracking"]
 
@@ -30,7 +32,7 @@ class LostState(msgspec.Struct, frozen=True, kw_only=True):
     harmed: bool
 
 
-class SessionContinuity(msgspec.Struct, frozen=True, kw_only=True):
+class SessionContinuity(PluginEvent, frozen=True, kw_only=True):
     """The state that connections lost, and their number over time.
 
     Attributes:

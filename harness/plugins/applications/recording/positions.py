@@ -18,8 +18,8 @@ from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
+from harness.history.event_types.epochs import Epoch
 from harness.history.operations import Position
-from harness.plugins.applications.history.application import Epoch
 from harness.plugins.applications.recording.aof_lengths import AofLengths
 from harness.plugins.applications.recording.frames import CHANGES_PREFIX
 from harness.plugins.applications.recording.records import RecordedOperation

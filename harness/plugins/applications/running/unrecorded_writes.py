@@ -7,7 +7,6 @@ running are unrelated to it. If they change the application's keys, the replies 
 from collections import Counter
 from typing import Final
 
-from harness.checkers.durability.interference import describe_unrecorded_writes
 from harness.history.event_types.observations import OPERATIONS, OTHER_CLIENTS, BlindSpot
 from harness.plugins.applications.history.application import UnrecordedTrafficSeen
 
@@ -45,7 +44,7 @@ def exceeds_background(
 def blind_spot_of(seen: UnrecordedTrafficSeen) -> BlindSpot:
     """Return the blind spot for unrecorded writes that may be the application's."""
     what = (
-        f"{describe_unrecorded_writes(seen)}; these unchecked writes may be the application's, so "
+        f"{seen.unrecorded_writes()}; these unchecked writes may be the application's, so "
         "make sure that it uses only the addresses in its environment"
     )
     return BlindSpot(observation=OPERATIONS, what=what, where=", ".join(seen.written))

@@ -6,6 +6,8 @@ from typing import ClassVar, Final
 import msgspec
 
 from harness.history.event_types.mismatches import Mismatch
+from harness.history.event_types.mismatches import MismatchFound as MismatchFound  # an entry point
+from harness.history.event_types.plugin_events import PluginEvent
 
 # The workload option that lists the triggers to avoid from the start, separated by commas.
 AVOID_OPTION: Final = "avoid"
@@ -76,7 +78,7 @@ class SweepCoverage(msgspec.Struct, frozen=True, kw_only=True):
         )
 
 
-class RoundsCompared(msgspec.Struct, frozen=True, kw_only=True):
+class RoundsCompared(PluginEvent, frozen=True, kw_only=True):
     """The totals of a run of `differential`.
 
     Attributes:

@@ -3,6 +3,7 @@
 import math
 import random
 from collections.abc import Sequence
+from functools import partial
 from typing import NamedTuple
 
 import pytest
@@ -16,6 +17,7 @@ from harness.history.recorded import Recorded
 from harness.history.schema.reasons import Reason
 from harness.judging.blind_spots import apply_blind_spots
 from harness.plugins.applications.checking.attempts import application_attempts
+from harness.plugins.applications.checking.program_outages import program_outages
 from harness.plugins.applications.history.application import ApplicationEnded
 from harness.plugins.applications.history.client_activity import (
     REFUSED,
@@ -78,7 +80,9 @@ def check(
     ops.sort(key=lambda op: op.time)
     for index, op in enumerate(ops):
         op.index = index
-    checker = Availability(5, attempts=lambda run: application_attempts(run, lambda op: ["k"]))
+    checker = Availability(
+        5, outages=partial(program_outages, lambda run: application_attempts(run, lambda op: ["k"]))
+    )
     checker, recorded = Availability(5) if steady else checker, Recorded(History(ops))
     return apply_blind_spots({"": checker.check(recorded)}, {"": checker}, recorded)[0][""]
 

@@ -12,11 +12,12 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from harness.history import events
+from harness.history.event_types.epochs import Epoch
 from harness.history.events import Primaries
 from harness.history.operations import History, Op, Position
 from harness.history.recorded import Recorded
 from harness.plugins.applications.checking.analysis import Analyzer
-from harness.plugins.applications.history.application import Epoch, TrafficSeen
+from harness.plugins.applications.history.application import TrafficSeen
 from harness.plugins.applications.models.recorded import RecordedCommands
 from harness.redis.resp import to_resp2
 from targets.engine.commands import COMMANDS

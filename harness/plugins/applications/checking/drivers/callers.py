@@ -17,6 +17,7 @@ from harness.history.recorded import Recorded
 from harness.history.results import POSSIBLE_LABEL
 from harness.history.schema.reasons import Reason
 from harness.plugins.applications.checking.drivers.driver import calls_of
+from harness.plugins.applications.checking.program_outages import program_outages
 from harness.plugins.applications.history.application import DriverCall, DriverCalled
 from harness.redis.command_table import WRITE_REFUSALS
 from harness.wording.sentences import format_count
@@ -135,7 +136,7 @@ class CallerOutages:
             why = "the run ended before all calls were recorded"
             return Verdict(valid=UNKNOWN, why=why, judged=False, reasons=(Reason.INCOMPLETE_RUN,))
         found = list(outages(calls))
-        writes = WriteOutages.of(recorded, driver_attempts)
+        writes = program_outages(driver_attempts, recorded)
         verdict = _measure(calls, found, writes)
         verdict.of_application = True
         if unrecovered := [each for each in found if each.until is None]:

@@ -6,7 +6,7 @@ from itertools import pairwise
 from typing import Final
 
 from harness.checkers.verdict import UNKNOWN, Verdict
-from harness.history.event_types.observations import CONNECTION_ATTEMPTS, BlindSpot
+from harness.history.event_types.observations import CONNECTION_ATTEMPTS, HALF_OPEN, BlindSpot
 from harness.history.recorded import Recorded
 from harness.plugins.applications.checking.symptoms.base import (
     ClientCheck,
@@ -24,7 +24,6 @@ from harness.plugins.applications.checking.symptoms.recovery import (
 )
 from harness.plugins.applications.history.client_activity import (
     CONNECTING,
-    HALF_OPEN,
     HANGING_ELSEWHERE,
     NO_REPLY,
     REFUSED,

@@ -5,11 +5,11 @@ from typing import Final
 import msgspec
 
 from harness.account.outages import RESOLUTION_NS, Outage
-from harness.account.write_outages import AttemptsOf, WriteOutages
 from harness.checkers.health.outage_figures import bounds_s, describe_longest, longest_bounds
 from harness.checkers.verdict import Verdict
 from harness.history.recorded import Recorded
 from harness.plugins.applications.checking.attempts import application_attempts
+from harness.plugins.applications.checking.program_outages import AttemptsOf, program_outages
 from harness.plugins.applications.checking.symptoms.base import ClientCheck, Symptom, activity_of
 from harness.plugins.applications.checking.symptoms.recovery import Recovery
 from harness.plugins.applications.history.client_activity import (
@@ -69,7 +69,7 @@ class TimeToRecover(ClientCheck):
         verdict, activity = super().check(recorded), activity_of(recorded)
         if activity is None or verdict.valid is not True:
             return verdict
-        writes, recovery = WriteOutages.of(recorded, self._attempts), Recovery(recorded, activity)
+        writes, recovery = program_outages(self._attempts, recorded), Recovery(recorded, activity)
         outages = [
             _measure(shard, each, activity, recovery)
             for shard, found in writes.by_shard.items()

@@ -5,9 +5,8 @@ from collections.abc import Iterator
 from typing import Final
 
 from harness.account.intervals import merged
-from harness.history.event_types.observations import BlindSpot
+from harness.history.event_types.observations import HALF_OPEN, BlindSpot
 from harness.plugins.applications.history.client_activity import (
-    HALF_OPEN,
     HANGING_ELSEWHERE,
     unobserved_attempts,
 )

@@ -2,6 +2,7 @@
 
 import random
 from collections.abc import Sequence
+from functools import partial
 from typing import Any
 
 import pytest
@@ -17,6 +18,7 @@ from harness.plugins.applications.checking.drivers.callers import (
     driver_attempts,
     outages,
 )
+from harness.plugins.applications.checking.program_outages import program_outages
 from harness.plugins.applications.history.application import DriverCall, DriverCalled
 from harness.spec import Spec
 from tests.support.exploration import seeds
@@ -99,7 +101,9 @@ def test_result_names_the_construction_of_the_client() -> None:
 
 def test_startup_of_the_driver_is_not_an_outage() -> None:
     run = run_of([call(0, 0, 8000), call(1, 0, 8001), call(0, 8002, 8003)])
-    assert Availability(1, attempts=driver_attempts).check(run).valid is True
+    assert (
+        Availability(1, outages=partial(program_outages, driver_attempts)).check(run).valid is True
+    )
 
 
 @pytest.mark.slow
@@ -123,7 +127,9 @@ def test_limit_applies_to_the_caller_with_the_longest_outage() -> None:
             longest = max(longest, until - since)
             proven = max(proven, until - since - (200 if how == "fails" else 0))
             is_open |= how == "hangs"
-        verdict = Availability(5, attempts=driver_attempts).check(run_of(calls))
+        verdict = Availability(5, outages=partial(program_outages, driver_attempts)).check(
+            run_of(calls)
+        )
         assert verdict.evidence["longest_client_outage_s"] == longest / 1000, seed
         assert (verdict.valid is False) == (proven > 5000), seed
         if is_open or longest <= 4800:

@@ -1,10 +1,9 @@
 """When repeated errors or a missing reply fail `stuck`. The fault lasts from 10 to 11 s."""
 
-from harness.history.event_types.observations import Stall, StallsSeen
+from harness.history.event_types.observations import HALF_OPEN, Stall, StallsSeen
 from harness.plugins.applications.history import client_activity
 from harness.plugins.applications.history.client_activity import (
     CONNECTING,
-    HALF_OPEN,
     HANGING_ELSEWHERE,
     REFUSED,
     ErrorStreak,
