@@ -9,8 +9,8 @@ from typing import TYPE_CHECKING, Final
 
 from harness.history.values.keyed_values import number_of
 from harness.plugins.fuzzers.differential.events import CONTINUED, REPLIES
+from harness.plugins.fuzzers.hunts import field_ttls, replays
 from harness.redis.history.recorded_commands import command_of, group_of
-from harness.redis.symptoms import field_ttls, replays
 from harness.redis.symptoms.logs import (
     STARTING,
     episodes,
