@@ -29,7 +29,7 @@ from harness.hunting import Precondition
 from harness.inputs.safe_steps import as_sentence, safe_steps
 from harness.nemesis import catalogue
 from harness.redis.preconditions import PRECONDITIONS
-from harness.redis.track_record import SYMPTOMS
+from harness.redis.track_record import symptoms
 from harness.registry import load, names
 from harness.running.resolution.resolving import workload_class
 from harness.violations import TYPES, ViolationType
@@ -219,7 +219,7 @@ def recognized_bugs_table() -> str:
             inspect.cleandoc(has_symptoms.__doc__ or "").split("\n\n")[0],
             _describe_precondition(PRECONDITIONS[bug.id]),
         ]
-        for bug, has_symptoms in SYMPTOMS.items()
+        for bug, has_symptoms in symptoms().items()
     )
     return markdown_table(("name", "bug", "versions", "symptoms", "precondition"), rows)
 

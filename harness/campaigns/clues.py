@@ -21,8 +21,7 @@ from harness.hunting import Precondition
 from harness.inputs.user_errors import describe_exception
 from harness.judging.checked_run import CheckedRun
 from harness.judging.violations import Violation
-from harness.plugins.fuzzers.differential.events import command_family
-from harness.registry import load
+from harness.registry import Group, load, names
 from harness.report.logs import MARGIN_S, process_logs
 from harness.violations import Rank
 
@@ -167,6 +166,10 @@ class Clues(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
         return self.symptoms[0 if self.error else -1] if self.symptoms else ""
 
 
+# Each entry point adds to the clues of a mismatch what a plug-in's workload has learned about it.
+_FURTHER_CLUES: Final = Group[Callable[[Clues, MismatchFound, Recorded], Clues]]("harness.clues")
+
+
 def crash_error(cause: str) -> str:
     """Return the cause of a crash if it identifies a bug, otherwise an empty string."""
     return "" if _VAGUE_CRASH.fullmatch(cause) else cause
@@ -181,12 +184,12 @@ def clues_of(violation: Violation, checked: CheckedRun) -> Clues:
         mismatches += [each.found for each in reloads if each.found]
     found = next((each for each in mismatches if _reports(violation, each)), None)
     if found is not None:
-        faults = Faults.of(checked.recorded).injected()
-        earlier = [each.fault for each in faults if each.began < found.at]
-        clues, mismatch = _mismatch_clues(found, earlier), found.mismatch
+        clues, mismatch = Clues(symptoms=_mismatch_symptoms(found.mismatch)), found.mismatch
+        for name in names(_FURTHER_CLUES):
+            clues = load(_FURTHER_CLUES, name)(clues, found, checked.recorded)
     elif violation.claim == "copies" and (mismatch := _divergence(violation, events)):
         # The key's last write is no clue, because it may have followed the divergence.
-        symptom = _data_symptom(_COPIES["replica"], mismatch.type, mismatch.aspect)
+        symptom = _data_symptom(mismatch)
         clues = Clues(symptoms=(symptom,) if violation.cause else ())
     if violation.rank == "crash":
         error = crash_error(violation.cause)
@@ -324,33 +327,20 @@ def _first_error(errors_in: Callable[[str], list[str]], log: str) -> str:
     return next(iter(errors_in(log)), "")
 
 
-def _mismatch_clues(found: MismatchFound, earlier_faults: list[str]) -> Clues:
-    mismatch, links = found.mismatch, []
-    path = _COPIES.get(mismatch.comparison, mismatch.comparison)
-    if mismatch.failure:  # one command may cause several crashes
-        return Clues(trigger=found.trigger)
-    if found.trigger:
-        is_pop = path == "blocked" and found.last_write.startswith("B")  # all are woken alike
-        write = "a pop" if is_pop else command_family(found.last_write)
-        links.append(f"{path} after {found.event or write}")
-        # One faulty command may fail several kinds of comparison. DEBUG only reloads the data.
-        if sum(not line.startswith(("#", "DEBUG")) for line in found.script) == 1:
-            links.append(f"only {found.trigger}")
-    elif found.nodes and found.trials and earlier_faults and not mismatch.logged:
-        # A fault may corrupt whichever key is being written, so the symptoms vary.
-        links.append(f"{mismatch.comparison} after the fault {earlier_faults[-1]}")
-    symptoms: tuple[str, ...] = (_data_symptom(path, mismatch.type, mismatch.aspect),)
-    if mismatch.logged:
-        symptoms = mismatch.logged, in_transaction(mismatch.logged), *symptoms
-    return Clues(
-        trigger=found.trigger,
-        links=tuple(links),
-        symptoms=symptoms,
-        is_minimized=bool(found.trigger or found.last_write),
-    )
+def _mismatch_symptoms(mismatch: Mismatch) -> tuple[str, ...]:
+    if mismatch.failure:
+        return ()
+    logged = (mismatch.logged, in_transaction(mismatch.logged)) if mismatch.logged else ()
+    return *logged, _data_symptom(mismatch)
 
 
-def _data_symptom(path: str, type: str, aspect: str) -> str:
+def code_path(mismatch: Mismatch) -> str:
+    """Name the server's code that a mismatch implicates. Several comparisons may share it."""
+    return _COPIES.get(mismatch.comparison, mismatch.comparison)
+
+
+def _data_symptom(mismatch: Mismatch) -> str:
     """Name the part of the data that differs. All types of key share some aspects."""
+    path, type, aspect = code_path(mismatch), mismatch.type, mismatch.aspect
     is_generic = aspect in ("existence", "expiry", "type") or not type
     return f"{path} {aspect}" if is_generic else f"{path} {type} {aspect}"

@@ -37,7 +37,6 @@ from harness.judging.baseline import KnownFailure
 from harness.judging.checked_run import CheckedRun
 from harness.judging.headline import violation_headline
 from harness.judging.violations import Violation
-from harness.plugins.fuzzers.differential.events import RoundsCompared, SweepCoverage
 from harness.points import collect_marks
 from harness.results import Run
 from harness.spec import Spec
@@ -174,6 +173,16 @@ class UnknownCause(msgspec.Struct, frozen=True):
     why: str
 
 
+class SweepCounts(msgspec.Struct, frozen=True, kw_only=True):
+    """The stored numbers of the cases that a workload enumerates; see its evidence `sweep`."""
+
+    part: str
+    total: int
+    planned: int
+    tried: int
+    skipped: int
+
+
 class RunSummary(msgspec.Struct, frozen=True, kw_only=True):
     """The summary of a run.
 
@@ -229,7 +238,7 @@ class RunSummary(msgspec.Struct, frozen=True, kw_only=True):
     occurred_bugs: list[str] | None = None
     unknown_cause: UnknownCause | None = None
     server: str = ""
-    sweep: SweepCoverage | None = None
+    sweep: SweepCounts | None = None
     primary_changes: int = 0
     is_unjudged: bool = False
     rules: dict[str, int] = {}
@@ -250,6 +259,13 @@ class RunSummary(msgspec.Struct, frozen=True, kw_only=True):
     def reason(self) -> str:
         """The explanation of the verdict, or the error that prevented a verdict."""
         return self.error or self.headline
+
+    @property
+    def unknown_name(self) -> str:
+        """The name of the reason why the run is inconclusive; empty if only `reason` states it."""
+        if self.unknown_cause:
+            return self.unknown_cause.code
+        return "" if self.verdict == UNKNOWN else "the application's result is unknown"
 
     @property
     def signature(self) -> Signature:
@@ -392,8 +408,13 @@ def _summarize(
         rules={} if rules is None else rules.evidence.get("evaluations", {}),
         named_options=named_options(judged.results, record.spec, fixed),
         unreached_limits=[each.option for each in results.unreached_limits],
-        sweep=next((e.what.sweep for e in judged.recorded.events.of(RoundsCompared)), None),
+        sweep=_sweep_counts(judged.results),
     )
+
+
+def _sweep_counts(results: Results) -> SweepCounts | None:
+    check = results.claims.get("semantics")
+    return SweepCounts(**check.evidence["sweep"]) if check and "sweep" in check.evidence else None
 
 
 def _has_unlisted_violations(results: Results, found: Sequence[Violation]) -> bool:

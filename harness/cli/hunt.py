@@ -16,9 +16,9 @@ from click.core import ParameterSource
 
 from harness.campaigns.engine import Executor
 from harness.campaigns.hunt.campaign import STATE, Hunt, HuntOptions, HuntState
-from harness.campaigns.hunt.generator import SpecGenerator, can_simulate
+from harness.campaigns.hunt.generator import SpecGenerator
 from harness.campaigns.hunt.page import write_page
-from harness.campaigns.hunt.space import SIMULATED
+from harness.campaigns.hunt.space import SIMULATED, can_simulate, choosable_workloads
 from harness.campaigns.journal import writing_to
 from harness.campaigns.outcome import PASSWORD_ENV_VAR
 from harness.campaigns.workers import workers
@@ -47,7 +47,7 @@ from harness.running.building.plan import read_whole_plan
 from harness.running.execution.consent import starts_users_command
 from harness.running.execution.survey import confirm_risk_to_data, find_unsupported
 from harness.running.resolution.resolving import named_faults
-from harness.spec import ALL, APPLICATION, Spec, parse_concurrency
+from harness.spec import ALL, Spec, parse_concurrency
 
 DEFAULT_BUDGET_S = 600.0
 # Options of `harness run` that `harness hunt` redefines, or that control the output of a single
@@ -318,7 +318,7 @@ def _unsupported_choices(spec: Spec, fixed: Collection[str]) -> dict[str, str]:
     The user's own choices are not listed, so that the first run rejects them with the reason.
     """
     listed = spec.database.workloads if spec.database else ()
-    workloads = listed or [name for name in names("harness.workloads") if name != APPLICATION]
+    workloads = listed or choosable_workloads()
     found = find_unsupported(
         spec,
         () if "workload" in fixed else workloads,

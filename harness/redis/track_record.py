@@ -6,6 +6,7 @@ unknown, a range ends at the first release that passed, or that is untested.
 
 from __future__ import annotations
 
+import functools
 from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING, Final
 
@@ -13,10 +14,16 @@ from harness.redis.known_bugs import DELETED_PENDING_ENTRY, KNOWN_BUGS, RELATIVE
 from harness.redis.preconditions import PRECONDITIONS
 from harness.redis.symptoms import commands, failovers, migrations, persistence, replication
 from harness.redis.version import Version
+from harness.registry import Group, load, names
 
 if TYPE_CHECKING:
     from harness.campaigns.clues import FailureFacts
     from harness.hunting import Precondition
+
+type SymptomTest = Callable[[FailureFacts], bool]
+
+# Each entry point maps the ids of bugs to tests, which replace those of `BUGS`.
+_FURTHER_SYMPTOMS: Final = Group[Mapping[str, SymptomTest]]("harness.symptoms")
 
 _SINCE_REDIS_7: Final = {"redis": "7.0..8.9", "valkey": "..9.2"}
 HPERSIST_AFTER_EXPIRY: Final = KnownBug(
@@ -27,8 +34,9 @@ HPERSIST_AFTER_EXPIRY: Final = KnownBug(
     commands=("HPERSIST",),
 )
 
-# For each bug, whether a failure has its symptoms. The first match names the failure.
-SYMPTOMS: Final[Mapping[KnownBug, Callable[[FailureFacts], bool]]] = {
+# For each bug, whether a failure has its symptoms. The first match names the failure. None
+# means that only the workloads of a plug-in reach the bug.
+BUGS: Final[Mapping[KnownBug, SymptomTest | None]] = {
     # The AOF and snapshots
     KnownBug(
         id="io-threads-reply-before-fsync",
@@ -231,100 +239,100 @@ SYMPTOMS: Final[Mapping[KnownBug, Callable[[FailureFacts], bool]]] = {
         summary="an AOF rewrite crashes on vector sets",
         reference="redis 15387",
         versions={"redis": "8.0..8.9"},
-    ): commands.vector_set_rewrite,
+    ): None,
     KnownBug(
         id="vector-update",
         summary="VADD of an existing element is not propagated",
         reference="docs/findings/redis-vector-sets.md",
         versions={"redis": "8.0..8.9"},
-    ): commands.vector_update,
+    ): None,
     KnownBug(
         id="empty-vector-attribute",
         summary="an empty attribute of a vector is not saved",
         reference="docs/findings/redis-vector-sets.md",
         versions={"redis": "8.0..8.9"},
-    ): commands.empty_vector_attribute,
+    ): None,
     KnownBug(
         id="vector-set-unloadable-aof",
         summary="a write to a vector set can leave an AOF that cannot be loaded",
         reference="docs/findings/redis-vector-sets.md",
         versions={"redis": "8.8..8.9"},
-    ): commands.blocked_aof_client,
-    HPERSIST_AFTER_EXPIRY: commands.hpersist_after_expiry,
+    ): None,
+    HPERSIST_AFTER_EXPIRY: None,
     KnownBug(
         id="revived-field",
         summary="HEXPIRE and HPERSIST revive expired fields in copies",
         reference="valkey 4732",
         versions={"valkey": "9.1..9.2"},
-    ): commands.revived_field,
+    ): None,
     # Comparisons of data excuse this bug, but the model of replies does not.
-    DELETED_PENDING_ENTRY: commands.deleted_pending_entry,
+    DELETED_PENDING_ENTRY: None,
     KnownBug(
         id="bitfield-saturation",
         summary="BITFIELD k OVERFLOW SAT SET i5 2 -9223372036854775808 stores 15 instead of -16",
         reference="docs/findings/track-record.md",
         versions=_SINCE_REDIS_7,
-    ): commands.bitfield_saturation,
+    ): None,
     KnownBug(
         id="approximate-trim",
         summary="approximate trimming with DELREF or ACKED is not propagated",
         reference="docs/findings/redis-propagation.md",
         versions={"redis": "8.2..8.9"},
-    ): commands.approximate_trim,
+    ): None,
     KnownBug(
         id="msetex-repeated-ttl",
         summary="copies reject an MSETEX with a repeated TTL",
         reference="docs/findings/redis-propagation.md",
         versions={"redis": "8.4..8.9", "valkey": "9.1..9.2"},
-    ): commands.msetex_repeated_ttl,
+    ): None,
     KnownBug(
         id="misrouted-msetex",
         summary="any primary of a cluster executes MSETEX, whichever node owns the slot",
         reference="docs/findings/valkey-msetex.md",
         versions={"valkey": "9.1..9.2"},
-    ): commands.misrouted_msetex,
+    ): None,
     KnownBug(
         id="hsetex-repeated-ttl",
         summary="copies reject an HSETEX with a repeated TTL",
         reference="docs/findings/sort-and-xreadgroup.md",
         versions={"valkey": "9.1..9.2"},
-    ): commands.hsetex_repeated_ttl,
+    ): None,
     KnownBug(
         id="msetex-on-expired-key",
         summary="MSETEX XX with a repeated key and a past expiry time has no effect on copies",
         reference="docs/findings/redis-propagation.md",
         versions={"redis": "8.8..8.9", "valkey": "9.1..9.2"},
-    ): commands.msetex_on_expired_key,
+    ): None,
     KnownBug(
         id="fnx-on-expired-field",
         summary="HSETEX FNX on a hash whose only field has expired drops the key's TTL in copies",
         reference="docs/findings/redis-propagation.md",
         versions={"redis": "8.8..8.9"},
-    ): commands.fnx_on_expired_field,
+    ): None,
     KnownBug(
         id="keepttl-drops-key-ttl",
         summary="HSETEX KEEPTTL on a hash whose fields have expired drops the key's TTL in copies",
         reference="docs/findings/sort-and-xreadgroup.md",
         versions={"valkey": "9.1..9.2"},
-    ): commands.keepttl_drops_key_ttl,
+    ): None,
     KnownBug(
         id="restore-ttl-overflow",
         summary="the largest TTL of RESTORE overflows, and copies reject the command",
         reference="redis 15756",
         versions={"redis": "7.4..8.8"},
-    ): commands.restore_ttl_overflow,
+    ): None,
     KnownBug(
         id="hexpire-on-expired-field",
         summary="HPEXPIRE revives a field that has expired but is not deleted yet",
         reference="docs/findings/track-record.md",
         versions={"redis": "7.4..8.9"},
-    ): commands.hexpire_on_expired_field,
+    ): None,
     KnownBug(
         id="keepttl-on-expired-field",
         summary="HSETEX KEEPTTL retains an expired field's expiry time, so the write is lost",
         reference="docs/findings/wrong-replies.md",
         versions={"redis": "8.6..8.9"},
-    ): commands.keepttl_on_expired_field,
+    ): None,
     # Older servers
     RELATIVE_TTL: commands.relative_ttl,
     KnownBug(
@@ -348,12 +356,21 @@ SYMPTOMS: Final[Mapping[KnownBug, Callable[[FailureFacts], bool]]] = {
 }
 
 
+@functools.cache
+def symptoms() -> Mapping[KnownBug, SymptomTest]:
+    """Return the test of each bug that hunts can recognize, including the tests of plug-ins."""
+    further: dict[str, SymptomTest] = {}
+    for name in names(_FURTHER_SYMPTOMS):
+        further |= load(_FURTHER_SYMPTOMS, name)
+    return {bug: test for bug, own in BUGS.items() if (test := further.get(bug.id, own))}
+
+
 class RedisBugs:
     """The `BugCatalogue` of Redis-compatible targets."""
 
     def identify(self, failure: FailureFacts) -> str:
         version = Version.parse(failure.server)
-        for bug, has_symptoms in SYMPTOMS.items():
+        for bug, has_symptoms in symptoms().items():
             if bug.affects(version) and has_symptoms(failure):
                 return bug.label
         return ""
@@ -363,7 +380,7 @@ class RedisBugs:
 
     def fixes(self, server: str) -> dict[str, str]:
         version = Version.parse(server)
-        return {b.label: fix for b in (*KNOWN_BUGS, *SYMPTOMS) if (fix := b.fixed_by(version))}
+        return {b.label: fix for b in (*KNOWN_BUGS, *BUGS) if (fix := b.fixed_by(version))}
 
     def summaries(self) -> dict[str, str]:
-        return {bug.label: bug.summary for bug in (*KNOWN_BUGS, *SYMPTOMS)}
+        return {bug.label: bug.summary for bug in (*KNOWN_BUGS, *BUGS)}

@@ -10,7 +10,7 @@ import math
 import tempfile
 import time
 from collections import Counter
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import CancelledError, Future
 from functools import partial
 from pathlib import Path
@@ -18,7 +18,7 @@ from typing import Any, Final, NamedTuple, Protocol
 
 import msgspec
 
-from harness import pipeline
+from harness import pipeline, registry
 from harness.campaigns.clues import catalogue_of
 from harness.campaigns.engine import Executor, Job, execute
 from harness.campaigns.hunt.baseline_file import unused_entries, write_baseline
@@ -28,7 +28,7 @@ from harness.campaigns.hunt.generator import MAX_ATTEMPTS, SpecGenerator
 from harness.campaigns.hunt.groups import PROGRESS, FailureGroups, Group
 from harness.campaigns.journal import StateFile, append_entry, read_entries
 from harness.campaigns.load import cpu_time
-from harness.campaigns.outcome import RunSummary, Signature, outcome_of, run_one
+from harness.campaigns.outcome import RunSummary, Signature, SweepCounts, outcome_of, run_one
 from harness.campaigns.replay import replay
 from harness.campaigns.shrinking.real_trials import ReproductionRate, can_repeat
 from harness.campaigns.shrinking.shrink import REAL_BUDGET_S, shrink
@@ -37,12 +37,10 @@ from harness.errors import ChoiceRefused, Unreachable, UsageError
 from harness.inputs.stored_secrets import exported_secrets, exporting
 from harness.inputs.user_errors import describe_exception
 from harness.judging.baseline import KnownFailure
-from harness.plugins.fuzzers.differential.events import SWEEP_OPTION, SweepCoverage
-from harness.plugins.fuzzers.hunts.avoidance import Avoidance, avoided_in
-from harness.plugins.fuzzers.hunts.sweep import SweepSchedule
 from harness.results import Run
 from harness.spec import ALL, Spec
 from harness.verdicts import CODES, UNKNOWN, VERDICT_NAMES, Valid
+from harness.wording.conclusion import format_result_counts
 from harness.wording.sentences import format_count, join_with_and
 
 LOG: Final = "runs.jsonl"
@@ -180,7 +178,7 @@ class HuntState(msgspec.Struct, kw_only=True):
     refused: dict[str, str] = {}
     unknown_examples: dict[str, str] = {}
     bug_fixes: dict[str, str] = {}
-    sweep: SweepCoverage | None = None
+    sweep: SweepCounts | None = None
     simulated_server: str = ""
     primary_changes: int = 0
     unjudged: int = 0
@@ -216,6 +214,11 @@ class HuntState(msgspec.Struct, kw_only=True):
         return phrases
 
     @property
+    def result_counts(self) -> str:
+        """The suffix of the verdicts' counts that gives the runs' further results."""
+        return format_result_counts(self.applications)
+
+    @property
     def rule_counts(self) -> list[str]:
         """A phrase about the rules that applied, and one about the rules that never did."""
         counts = [f"{rule} {format_count(n, 'time')}" for rule, n in self.rules.items() if n]
@@ -240,16 +243,6 @@ class HuntState(msgspec.Struct, kw_only=True):
             return ""
         changes = format_count(self.primary_changes, "change of primary", "changes of primary")
         return f"Judged {changes}; {format_count(self.unjudged, 'run')} could not be judged."
-
-    @property
-    def sweep_summary(self) -> str:
-        """The covered share of the sweep, and how to complete it; empty without a sweep."""
-        if self.sweep is None or self.sweep.is_complete:
-            return str(self.sweep or "")
-        if SWEEP_OPTION in self.asked.spec.workload_options:
-            return str(self.sweep)
-        how = "without --time-limit" if "time_limit_s" in self.asked.fixed else "longer (--resume)"
-        return f"{self.sweep}; to complete it, hunt {how}"
 
     @property
     def unknown_samples(self) -> list[tuple[int, CitedRun]]:
@@ -389,6 +382,50 @@ class HuntListener(Protocol):
         """Report a new group of failures. Called again when the group has been minimized."""
 
 
+class Fact(NamedTuple):
+    """A row that a plug-in adds to the summary of a hunt.
+
+    Attributes:
+        label, text: The row on the terminal, which omits a row without a text.
+        title, html: The row on the hunt's page. A plain string is escaped.
+        is_detail: Whether the terminal shows the row only with -v, and the page among its last.
+    """
+
+    title: str
+    html: str
+    label: str = ""
+    text: str = ""
+    is_detail: bool = False
+
+
+class HuntExtension:
+    """A plug-in's part in a hunt; the interface of the entry point group `harness.hunts`."""
+
+    def __init__(self, state: HuntState) -> None:
+        self.state = state
+
+    def apply(self, spec: Spec, number: int, in_flight: Iterable[Spec]) -> Spec:
+        """Return the spec to run in place of a generated spec."""
+        return spec
+
+    def record(self, outcome: RunSummary) -> None:
+        """Add a run to the plug-in's totals in `state`. A resumed hunt records all runs again."""
+
+    def facts(self) -> list[Fact]:
+        """Describe those totals, from `state` alone."""
+        return []
+
+
+def extensions_of(state: HuntState) -> list[HuntExtension]:
+    group = registry.Group[type[HuntExtension]]("harness.hunts")
+    return [registry.load(group, name)(state) for name in registry.names(group)]
+
+
+def facts_of(state: HuntState, *, details: bool) -> list[Fact]:
+    """Return the plug-ins' rows that are details, or else their other rows."""
+    return [f for each in extensions_of(state) for f in each.facts() if f.is_detail == details]
+
+
 class Hunt:
     """A new or resumed fuzzing campaign.
 
@@ -422,7 +459,7 @@ class Hunt:
         self._groups = FailureGroups(
             folder, simulated=state.asked.simulated, baseline=state.asked.baseline
         )
-        self._avoidance, self._sweep = Avoidance(), SweepSchedule(state.asked.fixed)
+        self._extensions = extensions_of(self._state)
         self._server = ""  # its name and version
         self._skipped = 0  # generated runs with a refused choice; they do not count for --runs
         self._durations: dict[int, float] = {}  # wall-clock seconds, by run number
@@ -509,9 +546,9 @@ class Hunt:
                         raise UsageError(reason)
                     self._skip(number, spec)
                 else:
-                    spec = self._sweep.apply(spec, number, self._specs.values())
-                    spec = self._specs[number] = self._avoidance.apply(spec)
-                    last_started = number
+                    for extension in self._extensions:
+                        spec = extension.apply(spec, number, self._specs.values())
+                    self._specs[number], last_started = spec, number
                     options = self._options.fixed, exported_secrets(), self._options.baseline
                     if self._disposable:
                         spec = msgspec.structs.replace(spec, disposable=True)
@@ -673,8 +710,6 @@ class Hunt:
         outcome, state = entry.outcome, self._state
         self._generator.record(entry.number, outcome.spec, outcome.guidance)
         state.verdicts[VERDICT_NAMES[outcome.verdict]] += 1
-        if label := outcome.application:
-            state.applications[label] = state.applications.get(label, 0) + 1
         state.undecided += outcome.is_inconclusive and outcome.verdict != UNKNOWN
         state.error = outcome.error or state.error
         state.spent_s = entry.spent_s
@@ -686,10 +721,8 @@ class Hunt:
         self._record_known_bugs(outcome)
         if self._generator.simulates_binaries:
             state.simulated_server = self._server
-        self._avoidance.record(outcome)
-        self._sweep.record(outcome.sweep)
-        state.sweep = self._sweep.coverage()
-        state.avoided = dict(Counter(state.avoided) + Counter(avoided_in(outcome.spec)))
+        for extension in self._extensions:
+            extension.record(outcome)
         state.unexercised.record(outcome, self._generator.choices_in(outcome.spec))
         self._durations[entry.number] = outcome.wall_s or outcome.spec.time_limit_s
         state.unreached_limits = dict(

@@ -7,7 +7,6 @@ import msgspec
 
 from harness.campaigns.outcome import RunSummary
 from harness.judging.headline import INCONCLUSIVE
-from harness.verdicts import UNKNOWN
 
 
 class Unexercised(msgspec.Struct, kw_only=True):
@@ -70,10 +69,8 @@ def unknown_reason(outcome: RunSummary) -> str:
     Errors and the runs of earlier releases have no reason code. They are grouped by the first
     clause of their message, without its nodes and numbers.
     """
-    if outcome.unknown_cause:
-        return outcome.unknown_cause.code
-    if outcome.verdict != UNKNOWN:
-        return "the application's result is unknown"
+    if outcome.unknown_name:
+        return outcome.unknown_name
     reason = outcome.reason.removeprefix(f"{INCONCLUSIVE}: ")
     reason = re.sub(r"\bn\d+((, | and )n\d+)*\b", "a node", reason)
     # An introduction, such as `on the scratch servers: `, is not a reason by itself.

@@ -35,21 +35,18 @@ from harness.campaigns.hunt.space import (
     pins_thresholds,
     scenario_setup,
 )
-from harness.db import TARGETS, features_of
 from harness.environments.protocol import runs_models
 from harness.errors import UsageError
-from harness.hunting import HuntScenario, Variant, hunt_config_of, interleaved
+from harness.hunting import HuntScenario, Variant, interleaved
 from harness.inputs.fault_parameters import parse_nemesis
 from harness.inputs.unknown_names import UnknownName
 from harness.nemesis.buggify import Buggify
 from harness.nemesis.protocol import Fault
 from harness.random_streams import stream
-from harness.registry import load
 from harness.running.building.assembly import RunParts, assemble
 from harness.running.building.named_checks import refuse_missing_faults, refuse_unchecked_model
 from harness.running.building.plan import incompatible
 from harness.running.resolution.rules import has_short_timeout
-from harness.simulation.lockstep.process import library_path
 from harness.spec import ALL, NONE, Spec
 
 # The possible numbers of fault cycles in a short run. Most bugs appear in the first suitable cycle;
@@ -63,14 +60,6 @@ LENGTHENING_FACTOR, MAX_LENGTHENINGS = 1.3, 5
 # The chance that two operations hit a key within a few milliseconds grows with the square of the
 # rate. Some runs therefore have a high rate, and a single cycle.
 BUSY_RATE, BUSY_PERCENT = 1000.0, 15
-# The relative frequency with which the fuzzer makes each choice; the default is 1. `register`
-# detects the shortest windows of inconsistency, and the other two workloads cover two hundred
-# commands.
-CHOICE_WEIGHTS: Mapping[str, int] = {
-    "workload=register": 3,
-    "workload=commands": 2,
-    "workload=dialogues": 5,
-}
 # Per run. One more fault may be added to lengthen the windows in which the others do harm.
 MAX_FAULTS, MAX_STORM_FAULTS = 2, 4
 
@@ -122,8 +111,6 @@ class SpecGenerator:
         self._thresholds_rng = stream(seed, "thresholds")
         self._actions_rng = stream(seed, "legal actions")
         self._seed = seed  # seed of the next spec
-        weights = self._space.hunting.weights.items()
-        self._weights = {**CHOICE_WEIGHTS, **{f"workload={name}": n for name, n in weights}}
         self._opening = self._opening_runs()
         self._choice_counts: Counter[str] = Counter()  # how often each choice was made
         self._number = 0  # run number of the next spec
@@ -412,50 +399,11 @@ class SpecGenerator:
     def _choose_favouring_rare(self, kind: str, values: Sequence[Any]) -> Any:
         """Choose a value at random, preferring those that were rarely chosen."""
         shares = [
-            (self._weights.get(name, 1), name) for name in (f"{kind}={value}" for value in values)
+            (self._space.weights.get(name, 1), name)
+            for name in (f"{kind}={value}" for value in values)
         ]
         weights = [share / (1 + self._choice_counts[name] / share) for share, name in shares]
         return self._rng.choices(values, weights)[0]
-
-
-def can_simulate(spec: Spec) -> bool:
-    """Return whether a hunt without --env runs in the simulator.
-
-    Targets do not declare this, so the function tries it: a target that needs real processes
-    rejects the simulated environment when it is constructed.
-    """
-    # The user's programs need real servers.
-    if spec.is_recorded or spec.fault_commands or spec.client_program:
-        return False
-    target = load(TARGETS, spec.target)
-    # Hunts of real servers find the most with `differential`, which needs real time.
-    if target.hunting is None or features_of(target).runs_binary:
-        return False
-    probe = Spec(
-        target=spec.target,
-        environment=SIMULATED,
-        nodes=spec.nodes,
-        binary=spec.binary,
-        program=spec.program,
-        options=spec.options,
-    )
-    try:
-        assemble(probe, DRY_RUN_FOLDER)
-    except UsageError:
-        return False
-    return True
-
-
-def could_simulate_binaries(spec: Spec) -> bool:
-    """Return whether a hunt in real time could also run its servers in the simulator."""
-    if spec.environment != "local" or spec.is_recorded or spec.client_program or spec.tls:
-        return False
-    try:
-        library_path()
-        simulated = hunt_config_of(spec.target, spec.program).simulated
-    except UsageError:
-        return False
-    return simulated is not None and spec.workload not in simulated.lacks
 
 
 def _without_legal_actions(fields: Fields) -> Fields:

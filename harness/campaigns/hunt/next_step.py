@@ -4,8 +4,8 @@ from pathlib import Path
 
 from harness.campaigns.hunt.baseline_file import BASELINE
 from harness.campaigns.hunt.campaign import HuntState
-from harness.campaigns.hunt.generator import could_simulate_binaries
 from harness.campaigns.hunt.page import failure_with_links, resume_command
+from harness.campaigns.hunt.space import could_simulate_binaries
 from harness.campaigns.shrinking.real_trials import can_repeat
 from harness.printing import display_path
 from harness.report.advice import Advice

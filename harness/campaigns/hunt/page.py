@@ -8,7 +8,7 @@ from typing import Final, NamedTuple
 from urllib.parse import quote
 
 from harness.campaigns.hunt.baseline_file import BASELINE
-from harness.campaigns.hunt.campaign import LOG, HuntOptions, HuntState, RunEntry
+from harness.campaigns.hunt.campaign import LOG, HuntOptions, HuntState, RunEntry, facts_of
 from harness.campaigns.hunt.groups import (
     COMMANDS,
     CRASHED,
@@ -26,7 +26,6 @@ from harness.report.template import rendered
 from harness.results import write_whole
 from harness.spec import FLAGS
 from harness.verdicts import VERDICT_NAMES
-from harness.wording.conclusion import format_result_counts
 from harness.wording.sentences import format_count
 
 PAGE: Final = "index.html"
@@ -93,7 +92,8 @@ def write_page(state: HuntState, folder: Path, *, interrupted: bool = False) -> 
         },
         can_repeat=can_repeat(state.asked.spec),
         counted=format_count,
-        application_counts=format_result_counts(state.applications),
+        facts=facts_of(state, details=False),
+        details=facts_of(state, details=True),
     )
     write_whole(folder / PAGE, page)
 

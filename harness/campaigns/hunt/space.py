@@ -20,11 +20,12 @@ from harness.inputs.fault_parameters import parse_nemesis
 from harness.nemesis import catalogue
 from harness.nemesis.definition import variant_of
 from harness.nemesis.protocol import Fault
-from harness.registry import load, names
+from harness.registry import absent_names, load, names
 from harness.running.building.assembly import RunParts, assemble
 from harness.running.building.limit_plan import WITHOUT_LIMITS
 from harness.running.building.plan import WIDENING_DIVISOR
 from harness.running.resolution.resolving import WORKLOADS, default_durations, protocols_of
+from harness.simulation.lockstep.process import library_path
 from harness.spec import ALL, APPLICATION, DEFAULT_WORKLOAD, NONE, Spec
 from harness.violations.checks import CHECKS
 from harness.workloads.consistency import can_check
@@ -48,6 +49,15 @@ NEMESIS_ALL_INTERVALS = 10  # the length of a short run with `--nemesis all`, in
 # A run that has tested too little continues for at most this long (--overtime). Simulated time is
 # cheap, and faults that need a particular state may take many attempts.
 SIMULATED_OVERTIME_S, REAL_OVERTIME_S = 20.0, 12.0
+
+# The relative frequency with which the fuzzer makes each choice; the default is 1. `register`
+# detects the shortest windows of inconsistency, and the other two workloads cover two hundred
+# commands.
+CHOICE_WEIGHTS: Mapping[str, int] = {
+    "workload=register": 3,
+    "workload=commands": 2,
+    "workload=dialogues": 5,
+}
 
 # Alternative values of spec fields, for any target.
 ALTERNATIVE_SETTINGS: Mapping[str, Sequence[Any]] = {
@@ -89,6 +99,7 @@ class SearchSpace:
         unsupported: The choices to avoid, as `workload=NAME` or `fault=NAME`.
         faults: All registered faults, by name.
         settings: The alternative values of spec fields.
+        weights: The relative frequency of each choice, where it is not 1.
         thresholds: The small values of target options. Real servers get none, because a short time
             limit would expire whenever the machine is busy.
         time_scale: The target's settings for short simulated runs, if they apply.
@@ -127,6 +138,8 @@ class SearchSpace:
         if fixed.get("client_program"):  # each client is a process, so keep the usual number
             del self._defaults["concurrency"], self.settings["concurrency"]
         self._adapt_to_servers()
+        weights = self.hunting.weights.items()
+        self.weights = {**CHOICE_WEIGHTS, **{f"workload={name}": n for name, n in weights}}
         self.thresholds = self._usable_thresholds()
         self.available_faults = self._find_faults()
         self.scenarios = self._usable_scenarios()
@@ -134,7 +147,9 @@ class SearchSpace:
     def _hunting_for(self, server: str) -> Hunting:
         fixed = self.fixed
         found = hunt_config_of(fixed["target"], fixed.get("program"), server, fixed.get("database"))
-        return (found.simulated or found) if self.simulates_binaries else found
+        return _without_absent_workloads(
+            (found.simulated or found) if self.simulates_binaries else found
+        )
 
     def choices(self) -> list[str]:
         """Return every workload, fault and alternative setting, as `name=value` strings."""
@@ -246,8 +261,8 @@ class SearchSpace:
         """
         if "workload" in self.fixed:
             return [self.fixed["workload"]]
-        target, excluded = self.fixed["target"], {APPLICATION, *self.hunting.lacks}
-        registered = [name for name in names("harness.workloads") if name not in excluded]
+        target = self.fixed["target"]
+        registered = [name for name in choosable_workloads() if name not in self.hunting.lacks]
         description, program = self.fixed.get("database"), self.fixed.get("client_program")
         if description is not None and description.workloads:
             return list(description.workloads)
@@ -399,6 +414,61 @@ class SearchSpace:
             given.get(name, value) != value or name in self._left_to_file()
             for name, value in scenario.options.items()
         )
+
+
+def can_simulate(spec: Spec) -> bool:
+    """Return whether a hunt without --env runs in the simulator.
+
+    Targets do not declare this, so the function tries it: a target that needs real processes
+    rejects the simulated environment when it is constructed.
+    """
+    # The user's programs need real servers.
+    if spec.is_recorded or spec.fault_commands or spec.client_program:
+        return False
+    target = load(TARGETS, spec.target)
+    # Hunts of real servers find the most with `differential`, which needs real time.
+    if target.hunting is None or features_of(target).runs_binary:
+        return False
+    probe = Spec(
+        target=spec.target,
+        environment=SIMULATED,
+        nodes=spec.nodes,
+        binary=spec.binary,
+        program=spec.program,
+        options=spec.options,
+    )
+    try:
+        assemble(probe, DRY_RUN_FOLDER)
+    except UsageError:
+        return False
+    return True
+
+
+def could_simulate_binaries(spec: Spec) -> bool:
+    """Return whether a hunt in real time could also run its servers in the simulator."""
+    if spec.environment != "local" or spec.is_recorded or spec.client_program or spec.tls:
+        return False
+    try:
+        library_path()
+        simulated = hunt_config_of(spec.target, spec.program).simulated
+    except UsageError:
+        return False
+    return simulated is not None and spec.workload not in simulated.lacks
+
+
+def choosable_workloads() -> list[str]:
+    """Return the registered workloads that need no program of the user."""
+    return [name for name in names(WORKLOADS) if name != APPLICATION]
+
+
+def _without_absent_workloads(hunting: Hunting) -> Hunting:
+    """Remove the workloads of absent plug-ins from a target's scenarios."""
+    absent = absent_names(WORKLOADS)
+    trials = [
+        replace(each, workloads=tuple(name for name in each.workloads if name not in absent))
+        for each in hunting.trials
+    ]
+    return replace(hunting, trials=trials) if absent else hunting
 
 
 def pins_thresholds(fields: Fields) -> bool:

@@ -5,7 +5,7 @@ import shlex
 from collections.abc import Sequence
 from pathlib import Path
 
-from harness.campaigns.hunt.campaign import CitedRun, HuntState
+from harness.campaigns.hunt.campaign import CitedRun, HuntState, facts_of
 from harness.campaigns.hunt.groups import CRASHED, FOUND, PROGRESS, SHRUNK, Group, repeat_report
 from harness.campaigns.hunt.next_step import next_step
 from harness.campaigns.hunt.page import PAGE
@@ -27,7 +27,6 @@ from harness.judging.baseline import bug_name
 from harness.printing import Styled, command_line, display_path, echo
 from harness.results import Run
 from harness.violations.harm import format_harm_counts, harm_label
-from harness.wording.conclusion import format_result_counts
 from harness.wording.sentences import format_count, join_with_and
 
 MAX_LISTED = 4  # names or runs of each kind; the page lists all
@@ -78,7 +77,7 @@ def _format_hunt_totals(state: HuntState) -> str:
 
 def _format_verdicts(state: HuntState) -> str:
     verdicts = ", ".join(f"{count} {word}" for word, count in state.verdicts.items() if count)
-    return f"{verdicts or 'no verdict yet'}{format_result_counts(state.applications)}"
+    return f"{verdicts or 'no verdict yet'}{state.result_counts}"
 
 
 def print_hunt(state: HuntState, folder: Path, *, interrupted: bool = False) -> None:
@@ -226,7 +225,7 @@ def _print_limits(state: HuntState, folder: Path) -> None:
         _print_rows("crashed", [f"a process exited unexpectedly in {runs}"])
         _print_rows("", [display_path(folder / CRASHED)], copyable=True)
     _print_rows("error", [f"most recent: {state.further_error}"] if state.further_error else [])
-    _print_rows("sweep", [state.sweep_summary] if state.sweep else [])
+    _print_facts(state, details=False)
     _print_rows("untested", [*state.untested, *state.refused.values()])
 
 
@@ -268,8 +267,12 @@ def _print_bookkeeping(state: HuntState) -> None:
     for status, bugs in state.known_bugs_by_status().items():
         count = format_count(len(bugs), "bug")
         _print_rows("known", [f"{count} {status}:", *(f"- {bug}" for bug in bugs)])
-    avoided = [f"{trigger} in {format_count(n, 'run')}" for trigger, n in state.avoided.items()]
-    _print_rows("avoided", [f"triggers of failures: {', '.join(avoided)}"] if avoided else [])
+    _print_facts(state, details=True)
+
+
+def _print_facts(state: HuntState, *, details: bool) -> None:
+    for fact in facts_of(state, details=details):
+        _print_rows(fact.label, [fact.text] if fact.text else [])
 
 
 def print_bug(result: SearchResult) -> None:

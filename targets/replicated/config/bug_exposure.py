@@ -10,10 +10,10 @@ from typing import Final, NamedTuple
 from harness.history.record import Setting
 from harness.history.schema.config_findings import ConfigFinding, Kind
 from harness.redis.known_bugs import KnownBug
-from harness.redis.track_record import SYMPTOMS
+from harness.redis.track_record import BUGS
 from harness.redis.version import Version
 
-_RECOGNIZED: Final = {bug.id: bug for bug in SYMPTOMS}
+_RECOGNIZED: Final = {bug.id: bug for bug in BUGS}
 Values = Mapping[str, str]
 
 

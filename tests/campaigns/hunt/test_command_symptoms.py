@@ -7,9 +7,8 @@ from harness.campaigns.clues import FailureFacts, LogLine, PowerFailure
 from harness.history.event_types.mismatches import Mismatch, MismatchFound
 from harness.history.operations import Op, Pair
 from harness.plugins.fuzzers.differential.checker import CHECKS, NoMismatches
-from harness.redis.symptoms import commands
-from harness.redis.track_record import SYMPTOMS, RedisBugs
-from tests.support.runs.clues import checked_clues, redis_8_run
+from harness.redis.track_record import RedisBugs, symptoms
+from tests.support.runs.clues import checked_clues, is_of_commands, redis_8_run
 
 REDIS, VALKEY = "Redis 8.8.0", "Valkey 9.1.0"
 MS = 10**6
@@ -442,5 +441,5 @@ def test_a_recorded_failure_matches_and_no_similar_one(id: str) -> None:
 
 def test_every_bug_has_a_similar_failure() -> None:
     """test_symptoms.py has the same test for the symptoms of all other modules."""
-    bugs = {bug.id for bug, test in SYMPTOMS.items() if test.__module__ == commands.__name__}
+    bugs = {bug.id for bug, test in symptoms().items() if is_of_commands(test)}
     assert bugs == {*SCRIPTED_BUGS, *(id for id, (_, similar) in RECORDED_BUGS.items() if similar)}

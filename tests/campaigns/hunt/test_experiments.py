@@ -19,7 +19,7 @@ from harness.history.record import PlannedFault
 from harness.history.results import Verdict
 from harness.judging.baseline import KnownFailure
 from harness.redis.preconditions import PRECONDITIONS
-from harness.redis.track_record import SYMPTOMS
+from harness.redis.track_record import symptoms
 from harness.spec import Spec
 from tests.support.runs.hunts import (
     failure,
@@ -77,7 +77,7 @@ def perform(monkeypatch, tmp_path: Path):
 
 
 def test_every_named_bug_has_a_precondition() -> None:
-    assert [*PRECONDITIONS] == [bug.id for bug in SYMPTOMS]
+    assert [*PRECONDITIONS] == [bug.id for bug in symptoms()]
 
 
 @pytest.mark.parametrize(

@@ -13,7 +13,7 @@ import pytest
 from harness.campaigns.hunt.campaign import STATE, HuntState
 from harness.cli import run_command
 from harness.judging.baseline import KnownFailure, bug_name
-from harness.redis.track_record import SYMPTOMS
+from harness.redis.track_record import BUGS
 from tests.simulation.real_servers.binaries import REDIS_8, VALKEY, binary_named
 from tests.support.exploration import soak_except
 
@@ -89,7 +89,7 @@ def without_function(server: Path, function: str, folder: Path) -> Path:
 
 def hunt(server: Path, options: str, folder: Path) -> tuple[int, HuntState]:
     baseline = folder / "known.toml"
-    baseline.write_text("\n".join(KnownFailure(bug=bug.id).as_toml() for bug in SYMPTOMS))
+    baseline.write_text("\n".join(KnownFailure(bug=bug.id).as_toml() for bug in BUGS))
     command = f"hunt --env simulated --seed 1 --runs 1 --jobs 1 --no-shrink {options}"
     paths = ["--binary", server, "--baseline", baseline, "--results", folder]
     target = [] if "--target" in options else ["--target", "redis"]

@@ -14,8 +14,8 @@ from msgspec.structs import replace
 from harness.campaigns.engine import Executor
 from harness.campaigns.hunt import campaign, page
 from harness.campaigns.hunt.campaign import STATE, Hunt, HuntOptions, HuntState, Replayed, run_job
-from harness.campaigns.hunt.generator import SpecGenerator, can_simulate, could_simulate_binaries
-from harness.campaigns.hunt.space import DEFAULT_TIME_LIMIT_S
+from harness.campaigns.hunt.generator import SpecGenerator
+from harness.campaigns.hunt.space import DEFAULT_TIME_LIMIT_S, can_simulate, could_simulate_binaries
 from harness.campaigns.outcome import run_one
 from harness.checkers.deadlines import Deadline
 from harness.cli import run_command

@@ -12,8 +12,8 @@ from harness.campaigns.clues import FailureFacts, LogLine, PowerFailure, ZeroTai
 from harness.history.event_types.mismatches import Mismatch
 from harness.history.events import SlotsRepaired
 from harness.history.operations import Op, Pair
-from harness.redis.symptoms import commands
-from harness.redis.track_record import SYMPTOMS, RedisBugs
+from harness.redis.track_record import RedisBugs, symptoms
+from tests.support.runs.clues import is_of_commands
 
 S = 10**9
 REDIS, VALKEY = "Redis 8.8.0", "Valkey 9.1.0"
@@ -552,5 +552,5 @@ def test_a_bug_matches_its_failure_and_no_similar_one(case) -> None:
 
 
 def test_every_bug_has_a_similar_failure() -> None:
-    bugs = {bug.id for bug, test in SYMPTOMS.items() if test.__module__ != commands.__name__}
+    bugs = {bug.id for bug, test in symptoms().items() if not is_of_commands(test)}
     assert bugs == {case.bug for case in CASES if case.similar}

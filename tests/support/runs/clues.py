@@ -12,7 +12,15 @@ from harness.history.operations import History
 from harness.history.record import EnvironmentInfo, RunRecord, TargetInfo
 from harness.history.recorded import Recorded
 from harness.judging.violations import violations
+from harness.plugins.fuzzers.hunts import symptoms
+from harness.redis.symptoms import commands
+from harness.redis.track_record import SymptomTest
 from harness.spec import Spec
+
+
+def is_of_commands(test: SymptomTest) -> bool:
+    """Return whether a symptom belongs to the bugs in commands, which have their own tests."""
+    return test.__module__ in (commands.__name__, symptoms.__name__)
 
 
 def redis_8_run(*found: object, version: str = "Redis 8.8.0") -> Mock:

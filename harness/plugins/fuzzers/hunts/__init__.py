@@ -1,1 +1,1 @@
-"""What a hunt carries from one run of a fuzzer to the next."""
+"""What a hunt learns from the runs of the fuzzers, and carries from one run to the next."""

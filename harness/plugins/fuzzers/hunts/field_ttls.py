@@ -4,14 +4,11 @@ The workload gives fields short TTLs only in keys whose replies it does not chec
 show only in comparisons of data.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Sequence
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import Final, NamedTuple
 
-if TYPE_CHECKING:
-    from harness.campaigns.clues import FailureFacts
+from harness.campaigns.clues import FailureFacts
 
 _ATOM: Final = r'"(?:[^"\\]|\\.)*"|[^ ,\[\]"\\]+'
 _FIELD_AND_VALUE: Final = re.compile(rf"\[({_ATOM}), ({_ATOM})\]")

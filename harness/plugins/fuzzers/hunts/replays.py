@@ -4,21 +4,17 @@ A bug explains the counterexample if its last reply is wrong without the bug, an
 Operations are replayed in the order of their completions, so an unusual order prevents a match.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterator, Sequence
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
+from harness.campaigns.clues import FailureFacts
 from harness.history.columns import freeze
 from harness.history.operations import Pair
 from harness.history.values.keyed_values import payload_of
 from harness.models.base import INCONSISTENT
 from harness.redis.symptoms.logs import episodes, without
 from harness.registry import load
-
-if TYPE_CHECKING:
-    from harness.campaigns.clues import FailureFacts
 
 _INT64_MAX: Final = 2**63 - 1
 _REWRITING: Final = "Background append only file rewriting started"

@@ -7,10 +7,9 @@ import pytest
 from msgspec.structs import replace
 
 from harness.campaigns.hunt import page
-from harness.campaigns.hunt.campaign import STATE
-from harness.campaigns.outcome import RunSummary
+from harness.campaigns.hunt.campaign import STATE, HuntOptions, HuntState, facts_of
+from harness.campaigns.outcome import RunSummary, SweepCounts
 from harness.cli.output.hunts import print_hunt
-from harness.plugins.fuzzers.differential.events import SweepCoverage
 from harness.plugins.fuzzers.hunts.sweep import MAX_ATTEMPTS, OVERDUE_RUN, PARTS, SweepSchedule
 from harness.spec import Spec
 from tests.support.runs.hunts import SeedOnlyGenerator, read_page_text, run_hunt
@@ -25,8 +24,12 @@ def _differential_runs(monkeypatch) -> None:
 
 def swept(spec: Spec, tried: int = 25) -> RunSummary:
     part = spec.workload_options["sweep"]
-    coverage = SweepCoverage(part=part, total=100, planned=25, tried=tried, skipped=0)
+    coverage = SweepCounts(part=part, total=100, planned=25, tried=tried, skipped=0)
     return RunSummary(spec=spec, verdict=True, sweep=None if part == "none" else coverage)
+
+
+def schedule_for(fixed: list[str]) -> SweepSchedule:
+    return SweepSchedule(HuntState(asked=HuntOptions(spec=SPEC, fixed=fixed, simulated=False)))
 
 
 def resume(folder: Path, jobs: int, answer, runs: int):
@@ -47,9 +50,10 @@ def test_only_unfinished_parts_are_repeated(tmp_path: Path, jobs: int) -> None:
 
     state = run_hunt(tmp_path, jobs, answer, runs=3)
     assert (state.sweep.tried, state.sweep.total) == (35, 100)
-    assert "--resume" in state.sweep_summary
+    (fact,) = facts_of(state, details=False)
+    assert "--resume" in fact.text
     state = resume(tmp_path, jobs, answer, 10)
-    assert (state.sweep.tried, state.sweep.is_complete) == (100, True)
+    assert (state.sweep.tried, state.sweep.planned) == (100, 100)
     assert Counter(parts) == {"1/4": 1, "2/4": 2, "3/4": 2, "4/4": 1, "none": 4}
 
 
@@ -65,7 +69,7 @@ def test_a_hunt_of_an_earlier_release_sweeps_when_resumed(tmp_path: Path, capsys
 
 
 def test_a_part_that_always_fails_is_abandoned() -> None:
-    schedule = SweepSchedule([])
+    schedule = schedule_for([])
     parts = [schedule.apply(SPEC, n, []).workload_options["sweep"] for n in range(13)]
     assert parts == [*PARTS * MAX_ATTEMPTS, "none"]
 
@@ -83,5 +87,5 @@ def test_a_part_that_always_fails_is_abandoned() -> None:
     ],
 )
 def test_the_runs_that_get_a_part(fields, fixed, number, part) -> None:
-    spec = SweepSchedule(fixed).apply(replace(SPEC, **fields), number, [])
+    spec = schedule_for(fixed).apply(replace(SPEC, **fields), number, [])
     assert spec.workload_options.get("sweep") == part
