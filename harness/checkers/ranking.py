@@ -120,6 +120,4 @@ class Ranking:
 def _is_vague(type: ViolationType, extent: Extent, value: Any) -> bool:
     if type.id == "increments-lost" and value is None:
         return True  # a counter's total alone does not show which increments were lost
-    if type.id == "application-write-lost":
-        return extent.operations < 2  # no reply shows the loss, only a replication offset
-    return extent.operations == 0
+    return extent.operations < type.min_operations

@@ -1,13 +1,13 @@
-"""Loads table.toml, which has one entry for each type of violation."""
+"""Loads the files table.toml, which have one entry for each type of violation."""
 
 import re
 import tomllib
 from collections.abc import Iterator, Mapping, Sequence
 from functools import cached_property
-from pathlib import Path
 from typing import Final, Literal, Self, get_args
 
 from harness.verdicts import Basis
+from harness.violations.plugin_tables import read_table, with_plugin_entries
 
 Rank = Literal["crash", "lost", "wrong", "order", "time"]
 # The ranks of violations, the most severe first. A crash comes first because it often causes the
@@ -28,6 +28,7 @@ class ViolationType(str):
         "heading",
         "id",
         "many",
+        "min_operations",
         "missing",
         "noun",
         "one",
@@ -40,6 +41,7 @@ class ViolationType(str):
     rank: Rank
     basis: Basis | None
     missing: bool
+    min_operations: int
     noun: str
     one: str
     many: str
@@ -61,12 +63,13 @@ class ViolationType(str):
         sentence: str = "",
         heading: str = "",
         summary: str = "",
+        min_operations: int = 1,
     ) -> Self:
         self = super().__new__(cls, kind or id)
         self.id, self.rank, self.missing, self.noun = id, rank, missing or rank == "lost", noun
         self.one, self.many = one, many or kind or id
         self.sentence, self.heading, self.summary = sentence, heading, summary
-        self.basis = basis
+        self.basis, self.min_operations = basis, min_operations
         return self
 
     @property
@@ -78,12 +81,23 @@ class ViolationType(str):
         return f"{count:,} {(self.one if count == 1 else '') or self.many}"
 
 
+def _split(text: str) -> tuple[str, dict[str, str]]:
+    """Return the text before the first type, and the text of each type by its id."""
+    head, *parts = re.split(r"\n\[types\.([\w-]+)\]\n", text)
+    return head, dict(zip(parts[::2], parts[1::2], strict=True))
+
+
+def _parse_plugin_table(text: str) -> tuple[dict[str, str], dict[str, str]]:
+    head, sections = _split(text)
+    return tomllib.loads(head)["after"], sections
+
+
 class _Types(Mapping[str, ViolationType]):
     """The types by id. Each is parsed on first use, because a check of a file needs only one."""
 
     def __init__(self, text: str) -> None:
-        self._head, *parts = re.split(r"\n\[types\.([\w-]+)\]\n", text)
-        self._sections = dict(zip(parts[::2], parts[1::2], strict=True))
+        self._head, own = _split(text)
+        self._sections = with_plugin_entries(own, "table.toml", _parse_plugin_table)
         self._parsed: dict[str, ViolationType] = {}
 
     def __getitem__(self, id: str) -> ViolationType:
@@ -105,7 +119,7 @@ class _Types(Mapping[str, ViolationType]):
         return found | {kind: self[id] for kind, id in others.items()}
 
 
-TYPES: Final = _Types(Path(__file__).with_name("table.toml").read_text(encoding="utf-8"))
+TYPES: Final = _Types(read_table("table.toml"))
 
 
 def type_of(kind: str, id: str = "") -> ViolationType:

@@ -52,7 +52,7 @@ def check_ids_in_source(path: Path) -> set[str]:
 
 @pytest.mark.slow
 def test_exactly_the_built_in_checks_have_definitions():
-    packages = ("judging", "workloads", "redis")
+    packages = ("judging", "workloads", "redis", "plugins")
     files = [path for package in packages for path in (SOURCES / package).rglob("*.py")]
     assert {CLAIM, *DIFFERENTIAL_CHECKS}.union(*map(check_ids_in_source, files)) == set(CHECKS)
 

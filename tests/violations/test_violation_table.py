@@ -65,9 +65,11 @@ def test_advice_of_earlier_releases_has_its_options_in_the_text() -> None:
 
 
 def test_parsing_each_type_alone_equals_parsing_the_table() -> None:
-    whole = tomllib.loads((Path(harness.__file__).parent / "violations/table.toml").read_text())[
-        "types"
-    ]
-    assert list(TYPES) == list(whole)
+    paths = Path(harness.__file__).parent.rglob("table.toml")
+    tables = [tomllib.loads(path.read_text())["types"] for path in paths]
+    whole = {id: entry for table in tables for id, entry in table.items()}
+    assert sorted(TYPES) == sorted(whole)
+    for table in tables:
+        assert [id for id in TYPES if id in table] == list(table)
     for id, entry in whole.items():
         assert {name: getattr(TYPES[id], name) for name in entry} == entry
