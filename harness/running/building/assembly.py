@@ -39,7 +39,7 @@ from harness.inputs.unknown_names import UnknownName
 from harness.nemesis.disk import needs_disk_library
 from harness.nemesis.protocol import Fault
 from harness.nemesis.system import System
-from harness.running.building.endpoint_kind import name_endpoint
+from harness.plugins.applications.running.endpoint_kind import name_endpoint
 from harness.running.building.limit_plan import plan_for_limits
 from harness.running.building.plan import (
     check_operations,

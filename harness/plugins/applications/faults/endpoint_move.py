@@ -23,8 +23,8 @@ from harness.nemesis.definition import Definition, Injection, Parameter
 from harness.nemesis.protocol import Arguments, Effect, NoPrimary, Skipped
 from harness.nemesis.role import NEW_PRIMARY, PromoteReplica
 from harness.nemesis.system import System
+from harness.plugins.applications.running.endpoint_kind import has_endpoint
 from harness.redis.faults.admin_commands import ServerFailover
-from harness.running.building.endpoint_kind import has_endpoint
 from harness.wording.sentences import FaultSentence
 
 

@@ -20,7 +20,10 @@ from typing import TYPE_CHECKING, Final
 from harness.db import Database
 from harness.environments.protocol import CanMoveEndpoint, ServesApplications
 from harness.errors import EnvironmentFailed
-from harness.running.building.endpoint_kind import follows_without_reset, needs_fixed_address
+from harness.plugins.applications.running.endpoint_kind import (
+    follows_without_reset,
+    needs_fixed_address,
+)
 
 if TYPE_CHECKING:
     from harness.running.context import RunContext
