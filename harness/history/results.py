@@ -1,6 +1,6 @@
 """The schema of results.json, which also holds the verdict on a single history file."""
 
-from collections.abc import Container, Sequence
+from collections.abc import Container, Mapping, Sequence
 from enum import StrEnum
 from typing import Any, Final
 
@@ -198,6 +198,11 @@ class Verdict(msgspec.Struct, kw_only=True):
         """Raise `AssertionError` if the result is invalid or unknown."""
         if self.valid is not True:
             raise AssertionError(f"{VERDICT_NAMES[self.valid]}: {self.why}")
+
+
+def database_checks(checks: Mapping[str, Verdict]) -> dict[str, Verdict]:
+    """Return those checks and measurements that are about the database."""
+    return {name: check for name, check in checks.items() if not check.of_application}
 
 
 def missing_check(option: str) -> Verdict:
@@ -414,6 +419,11 @@ class ApplicationResult(msgspec.Struct, kw_only=True):
         return f"{self.subject} {self.result}"
 
     @property
+    def word(self) -> str:
+        """The result for a tag; see `result_word`."""
+        return result_word(self.result)
+
+    @property
     def description(self) -> str:
         """The label as users see it; see `describe_result`."""
         return f"{self.subject} {describe_result(self.result)}"
@@ -424,6 +434,11 @@ def result_name(valid: Valid, *, was_stopped: bool = False) -> str:
     if valid is True:
         return "stopped" if was_stopped else "passed"
     return VERDICT_NAMES[valid] if valid == UNKNOWN else "failed"
+
+
+def result_word(result: str) -> str:
+    """Return `passed`, `failed` or `unknown`. A program that ran until --for ended has passed."""
+    return "passed" if result == "stopped" else result
 
 
 def describe_result(result: str) -> str:
@@ -521,15 +536,9 @@ class Results(msgspec.Struct, kw_only=True):
         return self.requirements.gate if self.requirements else ()
 
     @property
-    def database_checks(self) -> dict[str, Verdict]:
-        """The checks and measurements of the database."""
-        return {name: check for name, check in self.claims.items() if not check.of_application}
-
-    @property
     def subjects(self) -> dict[str, Valid]:
         """The result of each thing that the run tested, the database first."""
-        others = {self.application.subject: self.application.valid} if self.application else {}
-        return {"database": self.valid, **others}
+        return {"database": self.valid} | {each.subject: each.valid for each in self.side_results}
 
     @property
     def is_all_valid(self) -> bool:
@@ -537,9 +546,9 @@ class Results(msgspec.Struct, kw_only=True):
         return all(valid is True for valid in self.subjects.values())
 
     @property
-    def side_labels(self) -> list[str]:
-        """The results of the subjects besides the database, such as `application failed`."""
-        return [self.application.label] if self.application else []
+    def side_results(self) -> list[ApplicationResult]:
+        """The results of the subjects besides the database."""
+        return [self.application] if self.application else []
 
     def told_check(self, leading: str) -> Verdict | None:
         """Return the check whose transcript and post-mortem the outputs show.
@@ -605,7 +614,7 @@ class Results(msgspec.Struct, kw_only=True):
         return checks | requested | errors
 
     def _expecting_violation(self, checks: dict[str, Verdict]) -> dict[str, Verdict]:
-        database = {name: check for name, check in checks.items() if not check.of_application}
+        database = database_checks(checks)
         if self.gate and database.keys().isdisjoint(self.gate):
             return checks
         valid = worst(check.valid for check in database.values())

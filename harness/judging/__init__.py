@@ -13,5 +13,5 @@ that word it. Continue in this order:
 5. How a violation is explained: `causes`, `origins`, `story`, `story_wording`, `impact`,
    `headline`.
 6. What else the outputs state: `principal`, `briefs`, `caveats`, `overlaps`, `limits`.
-7. What follows the verdict: `application_result`, `checked_run`, `stored_results`, `baseline`.
+7. What follows the verdict: `own_result`, `checked_run`, `stored_results`, `baseline`.
 """

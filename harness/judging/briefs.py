@@ -16,6 +16,7 @@ from harness.checkers.verdict import Checker, Verdict
 from harness.history.schema.exemptions import Exemption
 from harness.spec import Spec
 from harness.violations.checks import CheckDefinition, definition_of
+from harness.wording.runs import wording_of
 from harness.wording.sentences import format_count, format_share, join_with_and
 
 # A log's line has 100 columns, of which the status and the punctuation take 14.
@@ -51,9 +52,12 @@ def _options(
         yield f"recovered by itself after {check.evidence[RECOVERED_AFTER]:.1f} s{reservations}"
     if within := [each.statement for each in definition.limits_set_in(spec) if each.passed]:
         yield join_with_and(within) + reservations
-    elif definition.id in _FIGURES:
+    else:
         with contextlib.suppress(LookupError):  # the run could not measure the figure
-            yield _FIGURES[definition.id](check, checks) + reservations
+            if definition.id in _FIGURES:
+                yield _FIGURES[definition.id](check, checks) + reservations
+            elif figure := wording_of(spec).figure(definition.id, check):
+                yield figure + reservations
     if definition.statement:
         yield definition.statement + reservations
     else:
@@ -75,7 +79,7 @@ def _amounts(exemptions: Sequence[Exemption]) -> list[str]:
 def _availability(check: Verdict, checks: Checks) -> str:
     evidence = check.evidence
     if "available" not in evidence:
-        return _longest_outage(check, checks)
+        return describe_longest_outage(check)
     parts = []
     if "read_available" in evidence:
         parts.append(f"{format_share(evidence['read_available'])} for reads")
@@ -87,21 +91,11 @@ def _availability(check: Verdict, checks: Checks) -> str:
     return shares + fault_share_suffix(evidence)
 
 
-def _longest_outage(check: Verdict, checks: Checks) -> str:
+def describe_longest_outage(check: Verdict) -> str:
     at_least_s, at_most_s = (check.evidence[f"longest_outage_at_{e}_s"] for e in ("least", "most"))
     if at_most_s == 0:
         return "no write outage was observed"
     return f"the longest write outage lasted {format_bounds(at_least_s, at_most_s)}"
-
-
-def _interruptions(check: Verdict, checks: Checks) -> str:
-    waits = [each["waited_s"] for each in check.evidence["interruptions"]]
-    return f"a connection could not write for up to {max(waits):.1f} s" if waits else check.why
-
-
-def _other_clients(check: Verdict, checks: Checks) -> str:
-    has_readers = check.evidence.get("readers")
-    return "other programs bypassed the proxy, but only to read" if has_readers else check.why
 
 
 def _sessions(check: Verdict, checks: Checks) -> str:
@@ -113,13 +107,6 @@ def _sessions(check: Verdict, checks: Checks) -> str:
         if any(each["unknown"] for each in ladder)
         else "every model holds"
     )
-
-
-def _session_state(check: Verdict, checks: Checks) -> str:
-    """Name the examined state, because a connection has other state too, such as its name."""
-    if check.evidence.get("possible"):
-        return "a reconnection may have lost session state"
-    return f"no loss of {check.evidence['examined']} was seen"
 
 
 def _staleness(check: Verdict, checks: Checks) -> str:
@@ -151,11 +138,7 @@ def _reloaded_files(check: Verdict, _: Checks) -> str:
 _FIGURES: Final[Mapping[str, Callable[[Verdict, Checks], str]]] = {
     "availability": _availability,
     "staleness": _staleness,
-    "time-to-recover": _longest_outage,
-    "interrupted": _interruptions,
-    "others": _other_clients,
     "sessions": _sessions,
-    "session-state": _session_state,
     "loss": _loss,
     "performance": lambda check, _: check.why,
     "global-invariants": _applied_rules,

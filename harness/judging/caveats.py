@@ -12,7 +12,7 @@ from harness.checkers.health.performance import rate_warning
 from harness.checkers.health.recovery import examined_writes
 from harness.checkers.health.recovery_times import absent_nodes
 from harness.checkers.health.stalls import Stalls
-from harness.checkers.scope import barely_tested, omitted_operations, unaffected_clocks
+from harness.checkers.scope import barely_tested, unaffected_clocks
 from harness.checkers.verdict import Verdict
 from harness.checkers.written_steps import idle_steps
 from harness.history.event_types.observations import ServiceExamined
@@ -25,6 +25,7 @@ from harness.history.results import Results, Scope
 from harness.judging.overlaps import missed_overlaps
 from harness.spec import Spec
 from harness.wording import remedies
+from harness.wording.runs import wording_of
 from harness.wording.sentences import describe_fault_effect, format_count, join_with_and
 from harness.workloads.base import Scripted, Workload
 
@@ -73,8 +74,7 @@ def scope_caveats(
     if low_availability is not None and not isinstance(workload, Scripted):
         caveats.append(low_availability)
     caveats += workload.notes()
-    if "kept-writes" in checked:
-        caveats += checked["kept-writes"].evidence.get("warnings", [])
+    caveats += wording_of(record.spec).check_caveats(checked)
     return caveats
 
 
@@ -156,28 +156,10 @@ def _excluded_nodes(recorded: Recorded) -> Iterator[str]:
         )
 
 
-def _unsplit_application(recorded: Recorded) -> Iterator[str]:
-    """Yield a caveat if partitions split the servers, but none could split the application."""
-    details = [each.details for each in Faults.of(recorded)]
-    reasons = {each["unsplit"] for each in details if "unsplit" in each}
-    if not reasons or any("sides" in each for each in details):
-        return
-    start = "no partition put the application's processes on both sides, because"
-    if "one-process" in reasons:
-        yield (
-            f"{start} only one independent process was connected; to run two copies, as a lock "
-            "needs, pass --application \"sh -c 'app & app & wait'\""
-        )
-    else:
-        yield (
-            f"{start} the harness could not tell them apart; to split them, start them with "
-            "--application on Linux, outside containers"
-        )
-
-
 def run_caveats(recorded: Recorded, record: RunRecord, bug_hits: int | None) -> Iterator[str]:
     """Yield the caveats to print with the verdict. `bug_hits` counts the triggers of `--bug`."""
     spec = record.spec
+    own = wording_of(spec).caveats(recorded)
     if record.target.stand_in:
         yield record.target.stand_in
     yield from _omissions(recorded, record)
@@ -195,18 +177,13 @@ def run_caveats(recorded: Recorded, record: RunRecord, bug_hits: int | None) -> 
                 f"the {each.fault} fault at {each.began / 1e9:.1f} s had no effect: "
                 f"{describe_fault_effect({REPLIED: replied})}"
             )
-    yield from _unsplit_application(recorded)
+    yield from own.of_faults
     yield from idle_steps(recorded, record)
     yield from missed_overlaps(recorded, record)
     for name, facts in record.asked.facts.items() if record.asked else ():
         if facts.tag_error:
             yield f"the tags of the fault {name} were ignored: {facts.tag_error}"
-    if omitted := sum(omitted_operations(recorded).values()):
-        yield (
-            f"{omitted:,} operations were checked but not stored, so the report's timeline and "
-            "plots show a sample, and a pipeline that the server reordered across keys can go "
-            "unnoticed; pass --keep-values to store all"
-        )
+    yield from own.of_history
     if spec.clients == "stubborn":
         yield (
             "half of the clients ignored failovers and kept using their primary until it returned "

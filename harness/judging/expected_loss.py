@@ -14,6 +14,7 @@ from harness.judging.attribution import attribute
 from harness.judging.violations import violations
 from harness.violations import type_of
 from harness.wording.remedies import LOSS_LIMIT, Purpose
+from harness.wording.runs import wording_of
 
 _STALE_READS: Final = frozenset({"stale-read", "element-stale-read", "counter-stale-read"})
 
@@ -87,12 +88,10 @@ def expected_loss_warnings(results: Results, record: RunRecord, *, fenced: bool)
     if "waited" in results.claims and results.claims["waited"].valid is False:
         return
     lossy_failover = results.cause.by_failover and not results.by_settings and not claims_model
-    if lossy_failover and spec.is_recorded:
-        confirm = "" if spec.driver else "send WAIT after each write and pass --write-concern, or "
+    if lossy_failover and (remedy := wording_of(spec).accept_loss()):
         yield (
             "data loss in a failover is expected if replication is asynchronous, as in Redis and "
-            f"Valkey: {confirm}pass --may-lose or --max-loss to tolerate a limited loss; see "
-            "docs/guides/red-to-green.md"
+            f"Valkey: {remedy}"
         )
     elif lossy_failover:
         yield (

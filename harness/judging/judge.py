@@ -19,7 +19,7 @@ from harness.errors import HistoryError
 from harness.history.events import BugHit
 from harness.history.record import Promise, RunRecord
 from harness.history.recorded import Recorded
-from harness.history.results import Results
+from harness.history.results import Results, database_checks
 from harness.history.schema.reasons import Reason
 from harness.history.schema.requirements import Requirements
 from harness.inputs.user_errors import describe_exception, exit_code_of, locate_user_error
@@ -35,6 +35,7 @@ from harness.judging.long_computations import describe_long_computations, excuse
 from harness.judging.missing_writes import cause_of
 from harness.judging.not_recorded import mark_undeduced
 from harness.judging.occasions import with_occasions
+from harness.judging.own_result import HasOwnResult
 from harness.judging.principal import mark_modelled_figures, with_principal_results
 from harness.judging.repairs import discount_repairs
 from harness.judging.requirements import apply_requests, require_tests, resolve_requirements
@@ -44,7 +45,6 @@ from harness.judging.unproven_roles import excuse_unproven_roles
 from harness.judging.unreached_limits import with_unreached_limits
 from harness.judging.untested_configuration import with_untested_configuration
 from harness.judging.violations import violations
-from harness.plugins.applications.checking.result import with_application_result
 from harness.violations.checks import tolerates_data_loss
 from harness.violations.titles import title
 from harness.wording.names import use_naming
@@ -151,8 +151,10 @@ def judge(
     results.guarantees = related_guarantees(_guarantees(record), results, recorded)
     results = with_cause(results, record, recorded, workload)
     results.warnings += expected_loss_warnings(results, record, fenced=recorded.fenced)
-    # The application's result is separate, and its sentence joins the finished headline.
-    return with_application_result(results, spec)
+    # A workload's own result is separate, and its sentence joins the finished headline.
+    return (
+        workload.with_own_result(results, spec) if isinstance(workload, HasOwnResult) else results
+    )
 
 
 def _run_checkers(
@@ -190,9 +192,9 @@ def _apply_excuses_and_requests(
     recorded: Recorded,
     record: RunRecord,
 ) -> dict[str, Verdict]:
-    """Decide which of the database's failures count. Nothing excuses the application."""
-    application = {name: check for name, check in checks.items() if check.of_application}
-    database = {name: check for name, check in checks.items() if not check.of_application}
+    """Decide which of the database's failures count. Nothing excuses the other checks."""
+    database = database_checks(checks)
+    others = {name: check for name, check in checks.items() if name not in database}
     # 1. Evictions and foreign clients make a failure unknown. This concerns the evidence, so it
     #    also holds for a check that the next step requires.
     database = excuse_interference(database, checkers.forbidding_loss | {"copies"}, recorded)
@@ -207,7 +209,7 @@ def _apply_excuses_and_requests(
     database = apply_guarantees(
         database, _guarantees(record), recorded, repeatable, requirements.requested
     )
-    return database | application
+    return database | others
 
 
 def _guarantees(record: RunRecord) -> Mapping[str, Promise]:

@@ -8,7 +8,7 @@ from typing import Final
 
 from harness.history.fault_table import facts_of
 from harness.history.record import RunRecord
-from harness.history.results import Results, Scope
+from harness.history.results import Results, Scope, database_checks
 
 # The keys under which the evidence of a passed check counts lost writes.
 _LOSS_COUNTS: Final = ("lost", "tolerated", "lost_unconfirmed")
@@ -83,5 +83,5 @@ def _may_have_lost_writes(results: Results) -> bool:
         check.valid is False
         or check.has_unguaranteed_violation
         or any(check.evidence.get(count) for count in _LOSS_COUNTS)
-        for check in results.database_checks.values()
+        for check in database_checks(results.claims).values()
     )

@@ -42,9 +42,8 @@ from harness.history.recorded import Recorded
 from harness.history.results import Scope
 from harness.inputs.description import REPLICA_PROMISES
 from harness.judging.not_recorded import replace_unsupported
+from harness.judging.own_result import HasOwnResult
 from harness.judging.requirements import under_write_concern
-from harness.plugins.applications.checking.exit_code import ExitCode
-from harness.plugins.applications.checking.unrecorded_traffic import UnrecordedTraffic
 from harness.spec import ALL, Spec
 from harness.violations.checks import CHECKS
 from harness.workloads.base import Scripted, Workload
@@ -78,6 +77,8 @@ def common_checkers(
         | _generic_checkers(workload, recorded, record, scope)
         | ({} if RELOAD_CHECK in own else {RELOAD_CHECK: ReloadedFiles()})
     )
+    if isinstance(workload, HasOwnResult):
+        candidates = workload.with_own_checkers(candidates, record.spec)
     features = features_of_run(own, workload, recorded, record)
     conditions = {name for name, has in features.items() if has}
     conditions |= {getattr(event.what, "NAME", "") for event in recorded.events}
@@ -133,7 +134,6 @@ def _generic_checkers(
         "demoted": AnsweredByReplica(),
         "copies": ReplicasMatchPrimary(),
         "consumers": ConsumersMatchPrimary(),
-        "others": UnrecordedTraffic(),
         "slots": SlotOwnership(),
         "routes": CorrectTopology(),
         "one-primary": NoSplitBrain(),
@@ -167,7 +167,6 @@ def _generic_checkers(
             timed_requests,
             workload.connection_of if isinstance(workload, PipelinesRequests) else None,
         ),
-        "application": ExitCode(spec.repeat_s),
     }
 
 

@@ -8,26 +8,18 @@ from dataclasses import replace
 
 from msgspec import structs
 
-from harness.checkers import guarantees
 from harness.checkers.coverage import missing_operations
 from harness.errors import HarnessError
 from harness.history import events
 from harness.history.migrations.records import release_of
 from harness.history.recorded import Recorded
-from harness.history.results import Results, Verdict
-from harness.history.schema.reasons import Reason
+from harness.history.results import Results
 from harness.inputs.known_secrets import conceal_words
-from harness.judging.blind_spots import apply_blind_spots
 from harness.judging.checked_run import CheckedRun
-from harness.judging.principal import with_principal_results
-from harness.plugins.applications.history.application import TrafficSeen
-from harness.verdicts import VERDICT_NAMES, worst
+from harness.judging.own_result import HasOwnResult
+from harness.verdicts import VERDICT_NAMES
 from harness.wording.sentences import join_with_and
 
-WITHOUT_VALUES = (
-    "because the history lacks the long values that show which lost writes were superseded; repeat "
-    "the run with --keep-values to store them"
-)
 WITHOUT_SECRETS = "because the checks depended on secrets, which the run's files do not contain"
 _NEEDS_SECRETS = "needs_secrets"  # in the evidence of a check
 
@@ -52,9 +44,8 @@ def with_exact_verdicts(concealed: CheckedRun, revealed: CheckedRun) -> CheckedR
 def _outcome(results: Results) -> object:
     """Return the parts of results that a pass rule or a baseline may read, without their texts."""
     return (
-        results.valid,
+        results.subjects,
         results.exit_code,
-        None if results.application is None else results.application.valid,
         len(results.warnings),
         [each.id for each in results.violations],
         {name: (c.valid, c.judged, c.reasons) for name, c in results.claims.items()},
@@ -70,9 +61,9 @@ def changes_since_original(checked: CheckedRun) -> list[str]:
     changes = []
     if original.valid != results.valid:
         changes.append(f"the verdict {VERDICT_NAMES[original.valid]}")
-    before, now = original.application, results.application
-    if before is not None and now is not None and before.valid != now.valid:
-        changes.append(f"the result {before.label}")
+    for before, now in zip(original.side_results, results.side_results, strict=False):
+        if before.valid != now.valid:
+            changes.append(f"the result {before.label}")
     release = release_of(checked.record) or "unknown"
     return [f"release {release} stored {join_with_and(changes)} for this run"] if changes else []
 
@@ -94,49 +85,11 @@ def _with_stored_database_results(checked: CheckedRun) -> Results:
             return results
         warning = f"kept the stored results, {WITHOUT_SECRETS}"
         return structs.replace(stored, warnings=[*dict.fromkeys([*stored.warnings, warning])])
-    if not (recorded.events.of(TrafficSeen) and _is_complete(recorded)):
-        return results
-    kept = _decided_with_long_values(stored, checked)
-    claims = results.claims | kept
-    # A violation that the target's guarantees allow counts only through this separate check.
-    if guarantees.CLAIM in stored.claims and not all(check.judged for check in kept.values()):
-        claims[guarantees.CLAIM] = stored.claims[guarantees.CLAIM]
-    valid = worst(check.valid for check in claims.values() if check.judged)
-    if not kept or valid not in (stored.valid, results.valid):
-        return results
-    warning = f"kept the stored result of {join_with_and([*kept])}, {WITHOUT_VALUES}"
-    summary = stored if valid == stored.valid else results
-    results = structs.replace(
-        results,
-        claims=claims,
-        warnings=[*results.warnings, warning],
-        valid=valid,
-        why=summary.why,
-        headline=summary.headline,
-        violations=summary.violations,
-        by_settings=summary.by_settings,
-        cause=summary.cause,
-        guarantees=summary.guarantees,
-        database_headline=summary.database_headline,
-        untested=summary.untested,
-    )
-    return with_principal_results(results, checked.workload, checked.workload.claims(), recorded)
+    if isinstance(checked.workload, HasOwnResult) and _is_complete(recorded):
+        return checked.workload.with_redacted_checks(checked, stored)
+    return results
 
 
 def _is_complete(recorded: Recorded) -> bool:
     """Return whether a history lacks no line."""
     return bool(recorded.events.of(events.Ended)) and not any(missing_operations(recorded))
-
-
-def _decided_with_long_values(stored: Results, checked: CheckedRun) -> dict[str, Verdict]:
-    """Return the stored result of `kept-writes` if redaction hides that writes were superseded."""
-    old, new = stored.claims.get("kept-writes"), checked.results.claims.get("kept-writes")
-    if old is None or new is None or checked.record.spec.keep_values:
-        return {}
-    if Reason.NOT_RECORDED in new.reasons:
-        return {}
-    before, now = (each.evidence.get("superseded_writes", 0) for each in (old, new))
-    # Redaction turns a write into an unmodelled operation, whose loss always counts.
-    if now >= before or not any(pair.invoke.f == "other" for pair in checked.recorded.pairs):
-        return {}
-    return apply_blind_spots({"kept-writes": old}, checked.workload.claims(), checked.recorded)[0]

@@ -19,7 +19,6 @@ from harness.checkers.verdict import UNKNOWN, Checker, Verdict
 from harness.history.operations import History, Pair
 from harness.history.recorded import Recorded
 from harness.history.schema.reasons import Reason
-from harness.plugins.applications.history.application import TrafficSeen
 from harness.workloads.base import Workload
 
 
@@ -33,7 +32,7 @@ def excuse_unproven_roles(
     adjusted = dict(verdicts)
     failed = [name for name in checkers if verdicts[name].valid is False]
     # The recorder of an application classifies the reads itself.
-    if not failed or recorded.fenced or recorded.events.of(TrafficSeen):
+    if not failed or recorded.fenced or recorded.is_traffic:
         return adjusted
     record = recorded.record
     lacks_role = record is not None and "ROLE" in record.target.missing

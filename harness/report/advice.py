@@ -23,26 +23,15 @@ from harness.judging.restarts import fsync_remedies
 from harness.spec import ALL, Spec
 from harness.verdicts import PASSED, UNDECIDED, UNKNOWN
 from harness.violations import type_of
+from harness.wording.advice import QUOTA, Advice, suggest
 from harness.wording.conclusion import conclude
 from harness.wording.remedies import Purpose
+from harness.wording.runs import wording_of
 
 MIN_LONGER_RUN_S = 30.0
 REQUIRED_MARGIN = 1.2  # a suggested run aims this far above --require-ok
 FUTILE_ATTEMPTS = 4  # if this many faults of a kind had no effect, further ones will have none
-QUOTA = "Each request counts against the provider's quota."
 OUTAGE_LOGS = "To read the server logs from the outage, select it on the report's timeline."
-
-
-class Advice(msgspec.Struct, kw_only=True):
-    """A suggestion, with an optional command. FOLDER in a command is the run's folder.
-
-    Attributes:
-        states_cause: The text explains how the target's design or settings cause the failure.
-    """
-
-    text: str
-    command: str = ""
-    states_cause: bool = False
 
 
 def advice(record: RunRecord, results: Results) -> list[Advice]:
@@ -50,7 +39,7 @@ def advice(record: RunRecord, results: Results) -> list[Advice]:
     if repair := record.deployment and record.deployment.repair:
         # Another run would take the changed roles for the original ones.
         return [Advice(text=repair.text, command="; ".join(repair.commands))]
-    simulated = record.environment.simulated
+    simulated, wording = record.environment.simulated, wording_of(record.spec)
     repeat = Advice(
         text="Repeat the run: the same seed injects the same faults.", command=record.command
     )
@@ -68,7 +57,7 @@ def advice(record: RunRecord, results: Results) -> list[Advice]:
             if _is_outage_only(results)
             else _settings_advice(record, results)
         )
-        settings = [*_disable_bug_advice(record), *_loss_policy_advice(record, results), *remedies]
+        settings = [*_disable_bug_advice(record), *wording.loss_advice(record, results), *remedies]
         settings = [*zero_tail_advice(record, results)] or settings
         is_diagnosed = is_explained_loss(results) and any(each.states_cause for each in settings)
         smaller = [*minimization]
@@ -83,13 +72,13 @@ def advice(record: RunRecord, results: Results) -> list[Advice]:
         steps = [*_untested_advice(record, results), repeat]
     else:
         text = "Try another seed, which changes the operations and the timing of faults."
-        another_seed = _suggest(record, text, seed=record.spec.seed + 1)
+        another_seed = suggest(record, text, seed=record.spec.seed + 1)
         steps = [*_untested_advice(record, results), *another_seed, repeat]
     steps = [*(each for each in _requirement_advice(record, results) if each not in steps), *steps]
     failover = [*_failover_advice(record, results)]
     steps = failover + steps if failover_step(record, results) else steps + failover
-    for_application = [*_application_advice(record, results)]
-    steps = steps + for_application if results.valid is False else for_application + steps
+    own = [*wording.own_advice(record, results)]
+    steps = steps + own if results.valid is False else own + steps
     if simulated:
         text = "Replay the simulation and show the first difference from this run, if any."
         steps.append(Advice(text=text, command="harness replay FOLDER"))
@@ -130,7 +119,7 @@ def _failover_advice(record: RunRecord, results: Results) -> Iterator[Advice]:
     if blocked is not None and blocked.options:
         text = "Repeat the run with the remedy for the delayed failover."
         text += f" The failover {LOSS_WARNING}." if blocked.may_lose_writes else ""
-        yield from _suggest(record, text, options=record.spec.options | blocked.options)
+        yield from suggest(record, text, options=record.spec.options | blocked.options)
 
 
 def is_explained_loss(results: Results) -> bool:
@@ -142,21 +131,14 @@ def is_explained_loss(results: Results) -> bool:
 
 
 def _passed_besides_verdict(results: Results) -> bool:
-    """Return whether the gate and the application passed, if the run has them."""
+    """Return whether the gate and the other results next to the verdict passed, if any."""
     if results.gate and results.exit_code != PASSED:
         return False
-    return results.application is None or results.application.valid is True
-
-
-def _suggest(record: RunRecord, text: str, /, **changes: Any) -> Iterator[Advice]:
-    """Yield advice to repeat the run with changes, if they result in another valid spec."""
-    if spec := record.spec.changed(**changes):
-        text = f"{text} {QUOTA}" if spec.requested_failovers else text
-        yield Advice(text=text, command=spec.command())
+    return all(each.valid is True for each in results.side_results)
 
 
 def _follow_up(record: RunRecord, purpose: str, text: str) -> Iterator[Advice]:
-    return _suggest(record, text, **record.follow_ups.get(purpose, {}))
+    return suggest(record, text, **record.follow_ups.get(purpose, {}))
 
 
 def _untested_advice(record: RunRecord, results: Results) -> Iterator[Advice]:
@@ -195,9 +177,9 @@ def _requirement_advice(record: RunRecord, results: Results) -> Iterator[Advice]
         elif "max_recovery_s" in changes:  # it replaces the limit, and so its check
             gate = tuple(dict.fromkeys("recovers" if n == name else n for n in results.gate))
             text = "Limit only the time after the healing, with --max-recovery."
-            yield from _suggest(record, text, gate=gate, **changes)
+            yield from suggest(record, text, gate=gate, **changes)
         else:
-            yield from _suggest(record, f"Test {subject}.", gate=results.gate, **changes)
+            yield from suggest(record, f"Test {subject}.", gate=results.gate, **changes)
 
 
 def _changes_for_occasion(record: RunRecord, check: Verdict) -> dict[str, Any]:
@@ -254,10 +236,10 @@ def _setup_advice(record: RunRecord, reasons: Container[str]) -> Iterator[Advice
     controls_load = spec.application is None  # an application sets its own rate and concurrency
     if controls_load and Reason.OVERLOAD in reasons:
         text = "The machine was overloaded. Stop other programs, or lower the rate."
-        yield from _suggest(record, text, rate=spec.rate / 2 or Spec().rate)
+        yield from suggest(record, text, rate=spec.rate / 2 or Spec().rate)
     if controls_load and Reason.BUDGET in reasons:
         text = "The checker exceeded its budget. Fewer clients make the history easier to check."
-        yield from _suggest(record, text, concurrency=max(3, spec.concurrency // 2))
+        yield from suggest(record, text, concurrency=max(3, spec.concurrency // 2))
     if Reason.EVICTION in reasons:
         yield from _memory_advice(record, "Evicted keys cannot be distinguished from lost writes.")
 
@@ -337,7 +319,7 @@ def _longer_run_advice(record: RunRecord, results: Results) -> Iterator[Advice]:
         succeeded = sum(results.tested.operations.values()) if results.tested else 0
         factor = max(2, math.ceil(REQUIRED_MARGIN * spec.require_ok / max(1, succeeded)))
         longer = spec.lasting(max(MIN_LONGER_RUN_S, 0 if runs_once else factor * spec.time_limit_s))
-        yield from _suggest(record, f"{shortage}. Try a longer run.", **longer)
+        yield from suggest(record, f"{shortage}. Try a longer run.", **longer)
 
 
 def _memory_advice(record: RunRecord, problem: str) -> Iterator[Advice]:
@@ -346,7 +328,7 @@ def _memory_advice(record: RunRecord, problem: str) -> Iterator[Advice]:
     if options == record.spec.options:
         yield Advice(text=f"{problem} Raise maxmemory with CONFIG SET, or write less data.")
     else:
-        yield from _suggest(record, f"{problem} Remove the memory limit.", options=options)
+        yield from suggest(record, f"{problem} Remove the memory limit.", options=options)
 
 
 def _shortage(record: RunRecord, results: Results) -> str:
@@ -366,42 +348,10 @@ def _shortage(record: RunRecord, results: Results) -> str:
     return "Too few operations succeeded" if is_short else ""
 
 
-def _application_advice(record: RunRecord, results: Results) -> Iterator[Advice]:
-    """Yield the next steps for an application that did not pass."""
-    application = results.application
-    if application is None or application.valid is True:
-        return
-    if record.spec.application is not None:
-        yield Advice(
-            text="Read the application's output.", command="cat FOLDER/logs/application.log"
-        )
-    own = {name for name in application.checks if results.claims[name].of_application}
-    if own and own.isdisjoint(results.required_checks):
-        text = f"Let the {application.subject}'s result decide the exit code too."
-        yield from _suggest(record, text, application_must_pass=True)
-
-
-def _loss_policy_advice(record: RunRecord, results: Results) -> Iterator[Advice]:
-    """Yield the options that accept an application's lost writes, if the design allows them."""
-    kept = results.claims.get("kept-writes")
-    if kept is None or kept.valid is not False or not results.is_expected:
-        return
-    spec = record.spec
-    ways = [f"list {'more ' if spec.may_lose else ''}expendable keys with --may-lose"]
-    if not spec.driver and spec.write_concern == "none":
-        ways.insert(0, "confirm important writes with WAIT and pass --write-concern")
-    if spec.max_loss_s is None:
-        ways.append("limit the loss window with --max-loss")
-    listed = ", or ".join(filter(None, [", ".join(ways[:-1]), ways[-1]]))
-    yield Advice(
-        text=f"Declare the loss that you accept: {listed}. See docs/guides/red-to-green.md."
-    )
-
-
 def _disable_bug_advice(record: RunRecord) -> Iterator[Advice]:
     if record.spec.bug is not None:
         text = f"The bug {record.spec.bug} was enabled deliberately. Repeat the run without it."
-        yield from _suggest(record, text, bug=None)
+        yield from suggest(record, text, bug=None)
 
 
 def zero_tail_advice(record: RunRecord, results: Results) -> Iterator[Advice]:
@@ -440,7 +390,7 @@ def _settings_advice(record: RunRecord, results: Results) -> Iterator[Advice]:
         return  # durability settings do not prevent a crash
     if results.violations and all(v.id == "unfenced-update-lost" for v in results.violations):
         text = "No lease can stop a paused owner from writing. Let the resource check the tokens."
-        yield from _suggest(record, text, workload_options={"resource": "fenced"})
+        yield from suggest(record, text, workload_options={"resource": "fenced"})
         return
     if results.violations and all(
         v.kind in ("fails-over", "responsive") for v in results.violations

@@ -1,6 +1,7 @@
 """Describes the events of a run that are neither operations nor faults."""
 
 from harness.history.event_types.observations import BlindSpot, ServiceExamined
+from harness.history.event_types.plugin_events import PluginEvent
 from harness.history.events import (
     Alarm,
     BugHit,
@@ -20,11 +21,6 @@ from harness.history.events import (
     Settled,
     SlotsRepaired,
     SlotsSeen,
-)
-from harness.plugins.applications.history.application import (
-    ApplicationEnded,
-    TrafficSeen,
-    UnrecordedTrafficSeen,
 )
 from harness.wording.sentences import (
     format_count,
@@ -67,9 +63,8 @@ def _describe_lifecycle_event(what: RunEventPayload) -> str:
             return what.what
         case BugHit():
             return f"the deliberate bug {what.bug} was triggered {format_count(what.hits, 'time')}"
-        case ApplicationEnded():
-            how = "was still running" if what.code is None else f"exited with code {what.code}"
-            return f"the application {how} after {format_duration_ms(what.seconds * 1000)}"
+        case PluginEvent():
+            return what.describe()
         case _:
             return ""
 
@@ -123,14 +118,5 @@ def _describe_data_event(what: RunEventPayload) -> str:
             has = "has" if len(differing or what.nodes) == 1 else "have"
             data = "data that differs from" if differing else "the same data as"
             return f"{nodes} {has} {data} a replay of the transaction log"
-        case TrafficSeen():
-            return (
-                f"recorded {format_count(what.commands, 'command')} on "
-                f"{format_count(what.connections, 'connection')}"
-            )
-        case UnrecordedTrafficSeen(untold=None) if not what.written:
-            return "no other program wrote to the servers"
-        case UnrecordedTrafficSeen():
-            return "other programs may have written to the servers"
         case _:
             return ""

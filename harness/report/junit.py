@@ -16,11 +16,12 @@ from xml.etree import ElementTree as ET
 from harness.checkers.verdict import Verdict
 from harness.checkers.witness import witnesses
 from harness.errors import HistoryError, UsageError
-from harness.history.results import Results, result_name
+from harness.history.results import Results, database_checks, result_name
 from harness.printing import escape_unprintable
 from harness.report.scope import lines
 from harness.results import write_whole
 from harness.verdicts import FAILED, PASSED
+from harness.wording.conclusion import why_failure_is_allowed
 
 if TYPE_CHECKING:
     from harness.report.run_summary import Summary
@@ -78,7 +79,8 @@ def _suite_element(suite: Suite, name: str, id: str) -> ET.Element:
     codes = results.exit_codes(suite.forgiven, allow_unknown=suite.allow_unknown)
     claims = {n: v for n, v in results.claims.items() if v.judged and results.expect != "invalid"}
     claims |= results.deciding_checks
-    claims |= {n: v for n, v in results.claims.items() if v.of_application and n not in claims}
+    database = database_checks(results.claims)
+    claims |= {n: v for n, v in results.claims.items() if n not in claims and n not in database}
     if suite.summary is not None and (leading := suite.summary.check) in claims:
         claims = {leading: claims[leading]} | claims
     element = ET.Element(
@@ -144,8 +146,7 @@ def _message(results: Results, claim: str, verdict: Verdict) -> str:
     message = verdict.headline or verdict.why
     if claim in results.deciding_checks or verdict.is_untested:
         return message
-    reason = "not named by --gate" if results.gate else "allowed without --application-must-pass"
-    return f"{result_name(verdict.valid)} ({reason}): {message}"
+    return f"{result_name(verdict.valid)} ({why_failure_is_allowed(results)}): {message}"
 
 
 def _failure_details(verdict: Verdict) -> Iterator[str]:

@@ -13,7 +13,7 @@ from harness.history.operations import Op
 from harness.history.record import RunRecord
 from harness.history.recorded import Recorded
 from harness.history.results import Results
-from harness.report.data import Document, document
+from harness.report.data import Document, document, own_sections
 from harness.report.drawings import charts
 from harness.report.template import TEMPLATES, rendered
 from harness.results import Run, write_whole
@@ -69,6 +69,7 @@ def render(
         document=shown.embedded(),
         connect=connect,
         shown=shown,
+        own=own_sections(shown),
         spec=record.spec,
         world=record.spec.world,
         simulation=describe_simulation(record.environment),

@@ -1,9 +1,10 @@
 """Describes a run's requirements and the result of its gate, in the same words for every output."""
 
-from harness.history.results import EXIT_CODE_CHECK, EXPECTED_INVALID, Results
+from harness.history.results import EXPECTED_INVALID, Results
 from harness.history.schema.reasons import Reason
 from harness.verdicts import FAILED, PASSED, worst_code
 from harness.violations.checks import CHECKS
+from harness.wording.conclusion import side_requirements
 from harness.wording.sentences import format_count, join_with_and
 
 
@@ -19,10 +20,7 @@ def describe_requirements(results: Results) -> str:
     parts += [f"{name} ({option})" for name, option in requirements.requested.items()]
     others = len(required) - len(parts)
     parts += [f"{name} (--gate)" for name in results.gate if name not in required]
-    if requirements.application:
-        parts.append(f"the application's checks ({' '.join(requirements.application)})")
-    elif EXIT_CODE_CHECK in results.required_checks and not results.gate:
-        parts.append("the application's exit code")
+    parts += side_requirements(results)
     if others > 0:
         parts.append(format_count(others, "other check" if parts else "check"))
     text = join_with_and(parts)

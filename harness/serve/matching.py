@@ -12,7 +12,7 @@ from harness.report.run_labels import (
     overrides_verdict,
     tone_of,
 )
-from harness.results.listing import VERDICTS, Entry
+from harness.results.listing import SIDE_RESULTS, VERDICTS, Entry
 from harness.violations.titles import title
 
 _OUTCOME_OF_TONE: Final = {"valid": "passed", "invalid": "failed"}
@@ -23,7 +23,9 @@ _TAG_OF_TERM: Final = {
     "fail": "failed",
     "pass": "passed",
 }
-_PART_RESULT: Final = re.compile(r"(gate|application) (passed|failed|unknown)\b", re.IGNORECASE)
+_PART_RESULT: Final = re.compile(
+    rf"({'|'.join(SIDE_RESULTS)}) (passed|failed|unknown)\b", re.IGNORECASE
+)
 _TERM: Final = re.compile(
     rf"(?:seed|key) [^ ,]+|{_PART_RESULT.pattern}|{UNFINISHED}|[^ ,]+", re.IGNORECASE
 )
@@ -45,9 +47,7 @@ def outcomes_of(run: Entry) -> set[str]:
 
 def checks_of(run: Entry) -> list[str]:
     """Return the ids of the checks that failed or are undecided, as the list shows them."""
-    return [
-        *dict.fromkeys([*run.failed, *run.undecided, *run.gate_checks, *run.application_checks])
-    ]
+    return [*dict.fromkeys([*run.failed, *run.undecided, *run.side_checks])]
 
 
 class RunWords:
@@ -57,9 +57,8 @@ class RunWords:
         self._tags = outcomes_of(run)
         if overrides_verdict(run) and not run.has_failed_gate:
             self._tags.add(run.verdict)
-        for part, result in (("application", run.application), ("gate", run.gate)):
-            tag = "passed" if result == "stopped" else result
-            self._tags.update((tag, f"{part} {tag}"))
+        for each in run.side_results:
+            self._tags.update((each.word, f"{each.kind} {each.word}"))
         self._text = " ".join(" ".join(_shown_texts(run)).lower().split())
 
     def has(self, term: str) -> bool:
@@ -86,11 +85,8 @@ def _shown_texts(run: Entry) -> Iterator[str]:
     if run.is_simulated:
         yield "simulated"
     if overrides_verdict(run) and not run.has_failed_gate:
-        yield "database" if run.application else "verdict:"
-    if run.application:
-        yield run.subject
-    if run.gate:
-        yield "gate"
+        yield run.verdict_prefix
+    yield from (each.subject for each in run.side_results)
     if needs_reason(run):
         yield run.why
     for check in checks_of(run):

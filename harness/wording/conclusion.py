@@ -195,3 +195,27 @@ def format_result_counts(runs_by_label: Mapping[str, int]) -> str:
         subject, _, result = label.rpartition(" ")
         by_subject.setdefault(subject, []).append(f"{describe_result(result)} in {count:,}")
     return "".join(f"; {subject} {', '.join(counts)}" for subject, counts in by_subject.items())
+
+
+def side_requirements(results: Results) -> list[str]:
+    """Return what the pass rule requires besides the checks of the database."""
+    if results.requirements is not None and results.requirements.application:
+        return [f"the application's checks ({' '.join(results.requirements.application)})"]
+    if EXIT_CODE_CHECK in results.required_checks and not results.gate:
+        return ["the application's exit code"]
+    return []
+
+
+def why_failure_is_allowed(results: Results) -> str:
+    """Return why a check that is more than a measurement does not decide the exit code."""
+    return "not named by --gate" if results.gate else "allowed without --application-must-pass"
+
+
+def full_reason(results: Results) -> str:
+    """Return the reason for the verdict, and the application's result if there is one."""
+    application = results.application
+    if application is None:
+        return results.why
+    if application.valid is True:
+        return f"{results.why}. {application.headline}"
+    return f"{application.headline}. The database: {results.why}"

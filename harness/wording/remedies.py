@@ -4,13 +4,11 @@ The option depends on the run: a plan has no --interval, and an application has 
 None stands for a run with the default options.
 """
 
-from __future__ import annotations
-
 from enum import StrEnum
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
-if TYPE_CHECKING:
-    from harness.spec import Spec
+from harness.spec import Spec
+from harness.wording.runs import wording_of
 
 # Tests whether a spec accepts --max-loss.
 LOSS_LIMIT: Final = {"max_loss_s": 2.0}
@@ -28,21 +26,15 @@ class Purpose(StrEnum):
 
 
 def run_longer(spec: Spec | None) -> str:
-    if spec is None or not _has_own_load(spec):
-        return "increase --time-limit"
-    return "keep the application running longer" if spec.repeat_s is None else "increase --for"
+    return wording_of(spec or Spec()).run_longer()
 
 
 def more_load(spec: Spec | None) -> str:
-    if spec is not None and _has_own_load(spec):
-        return "make the application send more commands"
-    return "increase --concurrency" if spec is not None and not spec.rate else "increase --rate"
+    return wording_of(spec or Spec()).more_load()
 
 
 def less_load(spec: Spec | None) -> str:
-    if spec is not None and _has_own_load(spec):
-        return "make the application send fewer commands"
-    return "set a --rate" if spec is not None and not spec.rate else "lower --rate"
+    return wording_of(spec or Spec()).less_load()
 
 
 def fewer_faults(spec: Spec | None) -> str:
@@ -51,7 +43,3 @@ def fewer_faults(spec: Spec | None) -> str:
     if spec is not None and spec.requested_failovers:  # --interval does not apply to requests
         return run_longer(spec)
     return "increase --interval or choose other faults"
-
-
-def _has_own_load(spec: Spec) -> bool:
-    return spec.workload == "application"

@@ -8,7 +8,7 @@ from harness.campaigns.hunt.page import failure_with_links, resume_command
 from harness.campaigns.hunt.space import could_simulate_binaries
 from harness.campaigns.shrinking.real_trials import can_repeat
 from harness.printing import display_path
-from harness.report.advice import Advice
+from harness.wording.advice import Advice
 
 SIMULATION_HINT = (
     "To search failovers under varied network delays, with failures that replay exactly, also hunt "

@@ -15,6 +15,7 @@ from harness.printing import Styled
 from harness.verdicts import VERDICT_NAMES
 from harness.violations.harm import format_harm_counts, harm_order
 from harness.violations.titles import title
+from harness.wording.check_reasons import reason_of
 from harness.wording.sentences import format_count, join_with_and
 
 MAX_UNTESTED: Final = 3  # limits the untested checks that one line names
@@ -132,9 +133,3 @@ def _reason_below(headline: str, check: Verdict) -> str:
         return reason
     rest = reason.removeprefix(stated)
     return SHOWN_ABOVE + rest if not rest or rest.startswith(("; ", " (")) else reason
-
-
-def reason_of(check: Verdict) -> str:
-    """Return why a check has its result, and the section of the manual if that is a finding."""
-    is_finding = check.valid is not True or check.further_possible != check.possible
-    return with_installed_pages(check.with_guide(check.finding) if is_finding else check.why)

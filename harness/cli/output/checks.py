@@ -21,7 +21,7 @@ from harness.history.results import Results
 from harness.history.schema.requirements import AppliedRule
 from harness.printing import COLOUR, Styled, echo, echo_data, escape_unprintable
 from harness.verdicts import PASSED, USAGE, VERDICT_NAMES, worst_code
-from harness.wording.conclusion import Conclusion, conclude, format_result_counts
+from harness.wording.conclusion import Conclusion, conclude, format_result_counts, full_reason
 from harness.wording.sentences import format_count
 
 NUMERIC_COLUMNS: Final = (2, 4)  # indices of the right-aligned table columns
@@ -65,12 +65,7 @@ class Row(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def why(self) -> str:
-        application = self.results.application
-        if application is None:
-            return self.results.why
-        if application.valid is True:
-            return f"{self.results.why}. {application.headline}"
-        return f"{application.headline}. The database: {self.results.why}"
+        return full_reason(self.results)
 
     @property
     def passed(self) -> bool:
@@ -213,7 +208,7 @@ def _format_verdict_totals(rows: Sequence[Row]) -> str:
     verdicts = [row.verdict for row in rows]
     counts = ", ".join(f"{verdicts.count(word)} {word}" for word in dict.fromkeys(sorted(verdicts)))
     counts += format_result_counts(
-        Counter(each for row in rows for each in row.results.side_labels)
+        Counter(each.label for row in rows for each in row.results.side_results)
     )
     return f"{len(rows)} histories: {counts}"
 

@@ -15,14 +15,12 @@ from harness.cli.output.check_results import (
     SHOWN_ABOVE,
     check_rows,
     check_status,
-    reason_of,
 )
 from harness.cli.output.differences import differences_of
 from harness.cli.output.rows import Row, labelled
 from harness.history.record import SET_BY_HARNESS, RunRecord
 from harness.history.results import (
     NOT_TESTED,
-    TIME_TO_RECOVER,
     PrincipalResult,
     Results,
     Verdict,
@@ -34,15 +32,12 @@ from harness.manual import with_installed_pages
 from harness.report import scope
 from harness.report.pass_rule import describe_requirements
 from harness.report.run_summary import Summary
-from harness.spec import APPLICATION
 from harness.verdicts import FAILED, UNKNOWN
 from harness.violations import type_of
+from harness.wording.runs import wording_of
 from harness.wording.sentences import format_count, join_with_and
 
-# Lost writes are listed for each term (a period with one primary), for at most this many terms.
-MAX_TERMS: Final = 5
 OUTAGE: Final = "availability"  # the type of violation that exceeds --max-unavailable
-WRITE_COVERAGE: Final = "judged-keys"
 
 
 def finding_rows(
@@ -54,33 +49,37 @@ def finding_rows(
         gate: The result of --gate.
         known: Notes about the known failures that the baseline file lists.
     """
-    checks = _checks_to_list(results, record)
+    own = wording_of(record.spec).terminal_lines(results)
+    checks = {n: c for n, c in results.gated_claims.items() if n not in own.replaced_checks}
     if screen.is_verbose():
         listed, unrelated = checks, None
         rows = labelled("result", map(str, summary.principal))
         rows += check_rows(checks, first=summary.check)
         context = _full_context(results)
     else:
-        listed = {n: c for n, c in checks.items() if _needs_row(n, c, results, summary)}
+        listed = {
+            n: c
+            for n, c in checks.items()
+            if n in own.notable_checks or _needs_row(n, c, results, summary)
+        }
         principal = [r for r in summary.principal if not _is_restated(r, listed, results, summary)]
         told = _checks_told_by_story(results, summary)
         rows = labelled("result", map(str, principal))
         rows += labelled("invalid", (_reference_to_story(name, results) for name in told), "red")
         others = {name: check for name, check in listed.items() if name not in told}
         rows += check_rows(others, first=summary.check, above=summary.headline)
-        context = _brief_context(results, summary, listed, principal)
+        context = _brief_context(results, summary, listed, principal, own.gaps)
         # The warning that restarts lose data concerns durability, and explains no outage.
         unrelated = record.volatile if _is_about_outage(results) else None
     return [
         *rows,
-        *labelled("program", _application_lines(results, record)),
-        *labelled("lost", _lost_write_lines(results), "red"),
+        *(row for each in own.rows for row in labelled(*each)),
         *labelled("gate", [gate]),
         *labelled("known", known),
         *context,
         *labelled("replaced", _replacement_lines(record)),
         *labelled("random", _random_choices(record)),
-        *labelled("note", _exit_code_notes(results)),
+        *labelled("note", own.notes),
         *labelled("warning", _other_warnings(results, listed, unrelated), "yellow"),
     ]
 
@@ -97,8 +96,6 @@ def _needs_row(name: str, check: Verdict, results: Results, summary: Summary) ->
         return True
     if check.valid is not True and (name in results.deciding_checks or differences_of(check)):
         return True
-    if name == TIME_TO_RECOVER:
-        return bool(check.evidence.get("longest_s"))
     is_principal = any(name in each.checks for each in summary.principal)
     return check.valid is False and not is_principal and not _is_failure(results, summary)
 
@@ -131,7 +128,7 @@ def _is_told_by(worst: ViolationRecord, name: str, results: Results) -> bool:
     own = [each for each in results.violations if each.claim == name]
     found, shown = type_of(own[0].kind, own[0].id), type_of(worst.kind, worst.id)
     is_same = found.rank == shown.rank and not {*own[0].operations}.isdisjoint(worst.operations)
-    is_plain = results.application is None and name not in _requested(results) and bool(found.one)
+    is_plain = not results.side_results and name not in _requested(results) and bool(found.one)
     is_proven = check.basis == "proof" and not differences_of(check)
     return is_same and is_plain and is_proven and len({each.id for each in own}) == 1
 
@@ -186,6 +183,7 @@ def _brief_context(
     summary: Summary,
     listed: Mapping[str, Verdict],
     principal: Sequence[PrincipalResult],
+    gaps: Mapping[str, str],
 ) -> list[Row]:
     """Return what the run tested and, unless it has failed, what it required and excused."""
     checks, tested = results.gated_claims, results.tested
@@ -202,10 +200,10 @@ def _brief_context(
     rows += labelled("untested", limits)
     if is_failure:
         return rows
-    rows += labelled("tested", _unchecked_traffic(others))
+    rows += labelled("tested", (gap for name, gap in gaps.items() if name in others))
     rows += labelled("excused", (_describe_excuses(*each) for each in others.items()))
     required = results.requirements
-    if required is not None and (required.requested or required.tolerated or required.application):
+    if required is not None and required.has_options:
         rows += labelled("required", [describe_requirements(results)])
     return rows + labelled("guarantee", results.guarantees if results.valid == UNKNOWN else [])
 
@@ -218,15 +216,6 @@ def _count_passed(checks: Mapping[str, Verdict]) -> list[str]:
         f"{format_count(passed, 'check')} passed (-v shows all)" if passed else "",
         f"{NOT_TESTED}: {join_with_and(untested, MAX_UNTESTED)}" if untested else "",
     ]
-
-
-def _unchecked_traffic(checks: Mapping[str, Verdict]) -> list[str]:
-    """Describe the writes and features of an application that a pass does not cover, if any."""
-    check = checks.get(WRITE_COVERAGE)
-    if check is None:
-        return []
-    has_gaps = check.evidence.get("not_checked") or check.evidence.get("unchecked_writes")
-    return [check.why] if has_gaps else []
 
 
 def _describe_excuses(name: str, check: Verdict) -> str:
@@ -254,30 +243,6 @@ def _other_warnings(
     return [with_installed_pages(each) for each in dict.fromkeys(others)]
 
 
-def _exit_code_notes(results: Results) -> list[str]:
-    """Return a note if the application failed without an effect on the exit code."""
-    application = results.application
-    failed = any(each.of_application and each.valid is False for each in results.claims.values())
-    if application is None or not failed or results.gate or results.application_exit_code == FAILED:
-        return []
-    return [
-        f"the {application.subject}'s failure rests on a deadline or an inference, so it affects "
-        "the exit code only with --application-must-pass"
-    ]
-
-
-def _checks_to_list(results: Results, record: RunRecord) -> dict[str, Verdict]:
-    """Return the checks without the application's exit code, which has its own line."""
-    own_line = APPLICATION if record.spec.application is not None else None
-    return {name: check for name, check in results.gated_claims.items() if name != own_line}
-
-
-def _application_lines(results: Results, record: RunRecord) -> list[str]:
-    if record.spec.application is None or APPLICATION not in results.claims:
-        return []
-    return [f"{record.spec.application}: {reason_of(results.claims[APPLICATION])}"]
-
-
 def _replacement_lines(record: RunRecord) -> list[str]:
     """Name the directives of the user's configuration files that did not apply."""
     in_files = (each.name for each in record.target.replaced if each.origin != SET_BY_HARNESS)
@@ -291,17 +256,3 @@ def _random_choices(record: RunRecord) -> list[str]:
     if spec.world is None:
         return []
     return [f"{format_count(spec.node_count, 'node')}, faults {','.join(record.faults)}"]
-
-
-def _lost_write_lines(results: Results) -> list[str]:
-    """Return a line for each term (a period with one primary) in which writes were lost.
-
-    At most `MAX_TERMS` terms are listed.
-    """
-    from harness.report.data import lost_writes
-
-    terms = [str(term) for term in lost_writes(results)]
-    if len(terms) <= MAX_TERMS:
-        return terms
-    others = format_count(len(terms) - MAX_TERMS, "other primary term")
-    return [*terms[:MAX_TERMS], f"more writes in {others}; the report lists them all"]

@@ -15,7 +15,6 @@ from harness.history.results import NOT_TESTED
 from harness.history.schema.reasons import Reason
 from harness.manual import with_installed_pages
 from harness.printing import Styled, display_path, echo
-from harness.report.advice import Advice
 from harness.report.overview import configuration_notes, group_failures, write_overview
 from harness.report.pooled.layout import lay_out
 from harness.report.pooled.sample import Sample
@@ -28,6 +27,7 @@ from harness.report.variant_grid import Answer, answer_of
 from harness.results import Run
 from harness.results.listing import VERDICTS, Entry
 from harness.verdicts import PASSED, UNKNOWN
+from harness.wording.advice import Advice
 from harness.wording.sentences import format_count
 
 # The findings about a configuration state these reasons for an unknown verdict.
@@ -120,7 +120,7 @@ def _unexplained_runs(table: Table) -> list[Entry]:
 
 def _is_explained(sample: Sample) -> bool:
     run = sample.run
-    if run.application:
+    if not run.tests_only_database:
         return False
     if run.verdict == "invalid":
         return (bool(run.lost) or "linearizable" in run.failed) and "crashes" not in run.failed

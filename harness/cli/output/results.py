@@ -451,7 +451,9 @@ class Outputs:
     def _verdict_counts(self) -> str:
         verdicts = [run.summary.verdict for run in self._checked_runs]
         counts = ", ".join(f"{verdicts.count(word)} {word}" for word in COLOUR if word in verdicts)
-        labels = Counter(each for run in self._checked_runs for each in run.results.side_labels)
+        labels = Counter(
+            each.label for run in self._checked_runs for each in run.results.side_results
+        )
         return counts + format_result_counts(labels)
 
     def _invalid_seeds(self) -> str:

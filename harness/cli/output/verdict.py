@@ -25,6 +25,7 @@ from harness.results import Run
 from harness.verdicts import PASSED
 from harness.wording.conclusion import Conclusion
 from harness.wording.details import label_faults
+from harness.wording.runs import wording_of
 from harness.wording.simulation import describe_servers
 
 
@@ -55,8 +56,8 @@ def print_verdict(
         remarks = [_interruption_notice(results), *remarks]
     else:
         summary = summarize(record, results, folder.path)
-    is_about_application = results.valid is True and summary.code != PASSED and not results.gate
-    subject = _describe_run(results, record, with_application=not is_about_application)
+    is_about_side_result = results.valid is True and summary.code != PASSED and not results.gate
+    subject = _describe_run(results, record, with_side_results=not is_about_side_result)
     if summary.qualifier and piped_lead(summary) == summary.verdict:
         subject += f"; {summary.qualifier}"
     rows = [
@@ -111,15 +112,15 @@ def _interruption_notice(results: Results) -> str:
 
 def print_brief_verdict(results: Results, record: RunRecord, *, gate: str = "") -> None:
     """Print the verdict of a run and its reason in one line."""
-    summary, application = summarize(record, results), results.application
+    summary = summarize(record, results)
     is_clean = (
-        results.valid is True
+        results.is_all_valid
         and not summary.check
         and not summary.overrides_verdict
         and not accepted_losses(results)
-        and (application is None or (application.valid is True and not application.possible))
+        and not any(each.possible for each in results.side_results)
     )
-    subject = _describe_run(results, record, with_application=is_clean)
+    subject = _describe_run(results, record, with_side_results=is_clean)
     if not is_clean:
         subject += f": {summary.headline}"
     elif summary.untested:
@@ -150,16 +151,15 @@ def _first_row(summary: Conclusion, subject: str) -> Row:
     return Row((Styled(piped_lead(summary), COLOUR[summary.tone], bold=True), "  "), subject)
 
 
-def _describe_run(results: Results, record: RunRecord, *, with_application: bool = True) -> str:
-    spec, application = record.spec, results.application if with_application else None
-    driver = "" if spec.driver is None else f" through {spec.driver}"
+def _describe_run(results: Results, record: RunRecord, *, with_side_results: bool = True) -> str:
+    spec = record.spec
     faults = _describe_faults(record, results)
     return (
-        f"{spec.system} {spec.workload}{driver}, faults {faults}, seed {spec.seed}"
+        f"{spec.system} {wording_of(spec).workload()}, faults {faults}, seed {spec.seed}"
         + (f", variant {spec.variant}" if spec.variant else "")
         + (f", {servers}" if (servers := describe_servers(record)) else "")
         + (" (expected to be invalid)" if spec.expect == "invalid" else "")
-        + (f"; {application.description}" if application else "")
+        + "".join(f"; {each.description}" for each in results.side_results if with_side_results)
     )
 
 

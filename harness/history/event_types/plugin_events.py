@@ -21,6 +21,10 @@ class PluginEvent(msgspec.Struct, frozen=True):
 
     NAME: ClassVar[str]
 
+    def describe(self) -> str:
+        """Return the event's sentence in the report, without a full stop; "" to omit the event."""
+        return ""
+
 
 class ClientReport(PluginEvent, frozen=True):
     """Facts about the clients that the operations of a history do not show.

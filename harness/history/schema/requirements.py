@@ -21,6 +21,11 @@ class Requirements(msgspec.Struct, frozen=True, kw_only=True):
     application: tuple[str, ...] = ()
     gate: tuple[str, ...] = ()
 
+    @property
+    def has_options(self) -> bool:
+        """Whether an option other than --gate has changed the requirements."""
+        return bool(self.requested or self.tolerated or self.application)
+
 
 class AppliedRule(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     """The options that a command applied to a run's results to obtain its exit code.

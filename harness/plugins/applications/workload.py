@@ -16,6 +16,8 @@ from harness.generators import Generator
 from harness.history.operations import Op, Pair
 from harness.history.record import RunRecord
 from harness.history.recorded import Recorded
+from harness.history.results import Results
+from harness.judging.checked_run import CheckedRun
 from harness.plugins.applications.checking.analysis import Analyzer
 from harness.plugins.applications.checking.attempts import application_attempts
 from harness.plugins.applications.checking.confirmation_results import (
@@ -31,11 +33,14 @@ from harness.plugins.applications.checking.drivers.callers import CallerOutages,
 from harness.plugins.applications.checking.drivers.client_cache import FreshCache
 from harness.plugins.applications.checking.drivers.driver import AtMostOnceChecker
 from harness.plugins.applications.checking.error_replies import ErrorReplies
+from harness.plugins.applications.checking.exit_code import ExitCode
 from harness.plugins.applications.checking.formatting import connection_of
 from harness.plugins.applications.checking.kept_writes import AcknowledgedWritesChecker
 from harness.plugins.applications.checking.linearizable_replies import LinearizableReplies
 from harness.plugins.applications.checking.program_outages import program_outages
+from harness.plugins.applications.checking.redacted import with_redacted_checks
 from harness.plugins.applications.checking.replicas import ReplicaValuesChecker
+from harness.plugins.applications.checking.result import with_application_result
 from harness.plugins.applications.checking.symptoms.continuity import ConnectionLeak, SessionState
 from harness.plugins.applications.checking.symptoms.items import DuplicateDeliveries, LostItems
 from harness.plugins.applications.checking.symptoms.resubscribed import Resubscribed
@@ -44,22 +49,22 @@ from harness.plugins.applications.checking.symptoms.stalled import StalledConsum
 from harness.plugins.applications.checking.symptoms.stuck import StuckOnError
 from harness.plugins.applications.checking.symptoms.time_to_recover import TimeToRecover
 from harness.plugins.applications.checking.symptoms.two_holders import TwoHolders
+from harness.plugins.applications.checking.unrecorded_traffic import UnrecordedTraffic
 from harness.plugins.applications.confirmation.step import confirm
-from harness.plugins.applications.drivers import command_of
 from harness.plugins.applications.drivers.calls import CACHE, COMMANDS, REPEATABLE
 from harness.plugins.applications.drivers.phase import run_driver_phase
 from harness.plugins.applications.history.application import Replayed
+from harness.plugins.applications.models.recorded import model_of_commands
 from harness.plugins.applications.recording.compaction import InterningDecoder, remove_long_values
 from harness.plugins.applications.running.phase import apply, environment_of, record_user_programs
+from harness.plugins.applications.running.phases import recording_phases
 from harness.plugins.applications.running.variables import variables
 from harness.redis.client import Form, RedisConnection
 from harness.redis.command_table import blocking_wait_s
 from harness.redis.history import recorded_commands
 from harness.redis.requirements import UsesCommands
 from harness.running.context import RunContext
-from harness.running.execution.user_program import find_executable
-from harness.running.phases import PHASES, Phase, recording_phases
-from harness.running.resolution.resolving import model_of_commands
+from harness.running.phases import PHASES, Phase
 from harness.spec import Spec
 from harness.workloads.base import WorkloadOptions
 
@@ -77,6 +82,7 @@ class Application(UsesCommands):
     }
     reads = frozenset({"read"})
     sees_all_keys = True
+    uses_key_prefix = False
     forms: Mapping[str, Form] = {"script": "script", "exec": "exec"}
     optional_commands: Mapping[str, str] = {
         "final values in databases other than 0": "SELECT",
@@ -89,22 +95,6 @@ class Application(UsesCommands):
         self._model = model_of_commands(options.target.answers_as or options.server)
         self.analyzer = Analyzer(self._model)
         self._error_replies = ErrorReplies()
-
-    @staticmethod
-    def by_driver(name: str, options: WorkloadOptions) -> Application:
-        """Return the workload `name` for testing a client library with `--driver`.
-
-        Raises `UsageError` if that workload does not support `--driver`.
-        """
-        return DriverWorkload(name, options)
-
-    @staticmethod
-    def check_program(spec: Spec) -> None:
-        """Raise `UsageError` if the program of `--application` or `--driver` is not found."""
-        if spec.application_command is not None:
-            find_executable(spec.application_command)
-        if spec.driver is not None:
-            find_executable(command_of(spec.driver), "--driver")
 
     def phases(self, spec: Spec) -> Sequence[Phase]:
         return PHASES if spec.application is None else recording_phases(apply)
@@ -162,6 +152,17 @@ class Application(UsesCommands):
             "time-to-recover": TimeToRecover(self.write_attempts),
         }
 
+    def with_own_checkers(self, common: Mapping[str, Checker], spec: Spec, /) -> dict[str, Checker]:
+        checkers = [*common.items(), ("application", ExitCode(spec.repeat_s))]
+        checkers.insert([*common].index("slots"), ("others", UnrecordedTraffic()))
+        return dict(checkers)
+
+    def with_own_result(self, results: Results, spec: Spec, /) -> Results:
+        return with_application_result(results, spec)
+
+    def with_redacted_checks(self, checked: CheckedRun, stored: Results, /) -> Results:
+        return with_redacted_checks(checked, stored)
+
     def claims_of_connections(self) -> dict[str, Checker]:
         """Return the client-side checks that apply whichever commands the client sends."""
         return {
@@ -208,6 +209,8 @@ class DriverWorkload(Application):
     The driver must execute each call at most once, and return the server's reply to its caller. In
     the `cache` workload, the driver's client-side cache must be fresh.
     """
+
+    uses_key_prefix = True
 
     def __init__(self, name: str, options: WorkloadOptions) -> None:
         """Raises `UsageError` if the workload `name` does not support `--driver`."""

@@ -12,6 +12,7 @@ import msgspec
 from harness.history.event_types.epochs import Epoch
 from harness.history.event_types.plugin_events import ClientReport, PluginEvent
 from harness.plugins.applications.history.wait_outcomes import WaitOutcomes
+from harness.wording.sentences import format_count, format_duration_ms
 
 VERIFIED: Final = "verified"
 # The `how` of an unanswered command whose connection the server closed. The command cannot take
@@ -96,6 +97,13 @@ class TrafficSeen(ClientReport, frozen=True, kw_only=True):
     unmeasured: str | None = None
 
     @override
+    def describe(self) -> str:
+        return (
+            f"recorded {format_count(self.commands, 'command')} on "
+            f"{format_count(self.connections, 'connection')}"
+        )
+
+    @override
     def omitted_operations(self) -> dict[str, int]:
         return self.verified.omitted if self.verified else {}
 
@@ -121,6 +129,12 @@ class UnrecordedTrafficSeen(ClientReport, frozen=True, kw_only=True):
     writers: list[str] = []
     readers: list[str] = []
     untold: str | None = None
+
+    @override
+    def describe(self) -> str:
+        if self.untold is None and not self.written:
+            return "no other program wrote to the servers"
+        return "other programs may have written to the servers"
 
     @override
     def unrecorded_writes(self) -> str:
@@ -176,6 +190,11 @@ class ApplicationEnded(ClientReport, frozen=True, kw_only=True):
     output: list[str] = []
     longest_s: float = 0.0
     unfinished_s: float = 0.0
+
+    @override
+    def describe(self) -> str:
+        how = "was still running" if self.code is None else f"exited with code {self.code}"
+        return f"the application {how} after {format_duration_ms(self.seconds * 1000)}"
 
     @override
     def why_no_faults(self, doubts: Sequence[str]) -> str:

@@ -1,10 +1,12 @@
-"""The table of an application's writes and queued items, by what became of them."""
+"""The tables of an application's writes and queued items, by what became of them."""
 
-from typing import Any, Final
+from typing import Final
 
 import msgspec
 
+from harness.checkers.durability.loss_groups import Term
 from harness.history.results import Results
+from harness.report.data import Account
 
 # For each account: the check and the evidence field that store it, its total, and its heading.
 _ACCOUNTS: Final = (
@@ -12,15 +14,6 @@ _ACCOUNTS: Final = (
     ("lost-items", "items", "added", "queued items"),
 )
 _LABELS: Final = {"lost_by_database": "lost by the database"}
-
-
-class Account(msgspec.Struct, kw_only=True):
-    """A total, the counts by outcome that add up to it, and the first excused writes."""
-
-    heading: str
-    total: int
-    outcomes: dict[str, int]
-    excused: list[dict[str, Any]] = []
 
 
 def accounts(results: Results) -> list[Account]:
@@ -39,3 +32,12 @@ def accounts(results: Results) -> list[Account]:
                 Account(heading=heading, total=counts[total], outcomes=outcomes, excused=excused)
             )
     return found
+
+
+def lost_writes(results: Results) -> list[Term]:
+    """Return an external application's lost writes, by the primary that acknowledged them."""
+    return [
+        msgspec.convert(each, Term)
+        for claim in results.claims.values()
+        for each in claim.evidence.get("terms", ())
+    ]

@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 import harness
-from harness.report.guide import Block, read_section
+from harness.plugins.applications.report.guide import Block, read_section
 
 PAGE = """\
 # Title

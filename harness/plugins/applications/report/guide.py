@@ -7,33 +7,12 @@ therefore links to a copy of its section in the report.
 import re
 from typing import Final
 
-import msgspec
-
 from harness.manual import find_page
+from harness.report.data import Block, GuideSection
 
 _REFERENCE: Final = re.compile(r"docs/([a-z/-]+\.md)#([a-z0-9-]+)")
 _HEADING: Final = re.compile(r"(#+) (.*)")
 _BLOCK: Final = re.compile(r"^```[^\n]*\n(.*?)^```$|((?:^(?!```)[^\n]+\n?)+)", re.M | re.S)
-
-
-class Block(msgspec.Struct, frozen=True):
-    """A paragraph, preformatted text, or a table. Code in paragraphs and cells is in backticks.
-
-    Attributes:
-        rows: The cells of a table, with the header first. A table has no `text`.
-    """
-
-    text: str
-    preformatted: bool = False
-    rows: list[list[str]] = []
-
-
-class GuideSection(msgspec.Struct, frozen=True, kw_only=True):
-    """A section of the manual. `reference` has the form `docs/guides/ci.md#setup`."""
-
-    reference: str
-    title: str
-    blocks: list[Block]
 
 
 def read_section(reference: str) -> GuideSection | None:
