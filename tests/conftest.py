@@ -265,7 +265,7 @@ def _fault_proxy_pids() -> set[str]:
             environment = (entry / "environ").read_bytes().split(b"\0")
         except OSError:
             continue
-        if b"harness.environments.fault_proxy.server" in command and mark in environment:
+        if b"proxy.server" in command and mark in environment:
             found.add(entry.name)
     return found
 

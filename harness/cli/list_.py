@@ -30,12 +30,11 @@ from harness.hunting import bugs_of
 from harness.inputs.deployment_options import DECLARED_OPTIONS
 from harness.manual import with_installed_pages
 from harness.nemesis import catalogue
-from harness.nemesis.availability import needs_application
 from harness.nemesis.protocol import Fault
 from harness.nemesis.refusal import Deployment
 from harness.printing import Styled, echo
 from harness.registry import did_you_mean, load, usable_names
-from harness.spec import APPLICATION, Spec
+from harness.spec import Spec
 from harness.violations.checks import CHECKS, ROLE_HEADINGS
 
 EXAMPLE_NODE_COUNT = 5  # enough for every fault
@@ -131,8 +130,6 @@ def _supported_workloads(target: str, deployments: Sequence[Deployment]) -> Iter
     from harness.running.resolution import resolving, rules  # slow to import
 
     for name, protocol in resolving.protocols_of(target, usable_names("harness.workloads")).items():
-        if name == APPLICATION and not protocol:
-            continue  # only the traffic of a known protocol can be recorded
         spec = Spec(target=target, workload=name)
         for database, env in deployments:
             with contextlib.suppress(UsageError):
@@ -166,8 +163,7 @@ def _print_fault(fault: Fault, width: int) -> None:
     if pairs:
         target, environment = next((each for each in everywhere if each in pairs), pairs[0])
         options = ["--target", target, *(["--env", environment] if environment != "local" else [])]
-    if needs_application(fault):
-        options += ["--application", "python app.py"]
+    options += getattr(fault, "example_options", ())
     for line in describe_fault(fault, format_deployments(supported) or UNAVAILABLE, options, width):
         plain = click.unstyle(line)
         echo(plain if plain == line else Styled(plain, bold=True))

@@ -805,14 +805,12 @@ PRIMARY: Final = "primary"  # a pseudo process name whose address follows the cu
 
 @runtime_checkable
 class ServesApplications(Environment, Protocol):
-    """An environment whose servers accept connections from applications under test.
+    """An environment whose servers accept connections from applications under test."""
 
-    Attributes:
-        trusted: The directory with the CA files that applications must trust, see
-            `fault_proxy.certificates`; None without TLS.
-    """
-
-    trusted: Path | None
+    @property
+    def trusted(self) -> Path | None:
+        """The directory with the CA files that applications must trust; None without TLS."""
+        ...
 
     def admit(self, record: Path | None, *, tls: bool = False) -> None:
         """Accept connections from applications. Call it before `open`.
@@ -855,12 +853,15 @@ class CanMoveEndpoint(ServesApplications, Protocol):
     Attributes:
         given: The options with which the environment was created.
         admits: Whether `admit` was called.
-        followed: The argument of the last call of `follow`; None before the first call.
     """
 
     given: EnvironmentOptions
     admits: bool
-    followed: str | None
+
+    @property
+    def followed(self) -> str | None:
+        """The argument of the last call of `follow`; None before the first call."""
+        ...
 
     def keeping_connections(self) -> AbstractAsyncContextManager[None]:
         """Return a context in which `follow` does not reset connections to the former primary."""

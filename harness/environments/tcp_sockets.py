@@ -14,10 +14,8 @@ from harness.host import Address
 
 # Constants from <linux/netlink.h>, <linux/sock_diag.h> and <linux/inet_diag.h>.
 SOCK_DIAG, _BY_FAMILY, _SINGLE_REQUEST, _DUMP_REQUEST, _INFO = 4, 20, 1, 0x301, 2
-DESTROYED_TCP_SOCKETS: Final = 1  # a multicast group
-DESTINATION_PORT_OFFSET, DESTINATION_OFFSET = 22, 40  # in a message
 _ANY_STATE, _ANY_COOKIE = 0xFFFFFFFF, b"\xff" * 8
-_ESTABLISHED, _SYN_SENT, _FIN_WAIT1, _FIN_WAIT2, _CLOSE_WAIT, _LISTEN = 1, 2, 4, 5, 8, 10
+_ESTABLISHED, _FIN_WAIT1, _FIN_WAIT2, _CLOSE_WAIT, _LISTEN = 1, 4, 5, 8, 10
 _STATES: Final = sum(1 << s for s in (_ESTABLISHED, _FIN_WAIT1, _FIN_WAIT2, _CLOSE_WAIT, _LISTEN))
 _REQUEST: Final = struct.Struct("=IHH8x")  # nlmsghdr
 _QUERY: Final = struct.Struct("=BBBxI48s")  # inet_diag_req_v2
@@ -49,12 +47,7 @@ class TcpSocket(NamedTuple):
 
 def tcp_sockets(inodes: Container[int]) -> Iterator[TcpSocket]:
     """Yield the TCP sockets that have one of these inodes. Raises OSError."""
-    return _sockets(_STATES, inodes)
-
-
-def connecting_sockets() -> Iterator[TcpSocket]:
-    """Yield the TCP sockets that are waiting for the reply to a SYN. Raises OSError."""
-    return _sockets(1 << _SYN_SENT)
+    return sockets_in(_STATES, inodes)
 
 
 def inode_of(local: Address, remote: Address) -> int | None:
@@ -69,13 +62,8 @@ def inode_of(local: Address, remote: Address) -> int | None:
     return int(_INODE.unpack_from(reply)[0]) if kind == _BY_FAMILY else None
 
 
-def never_connected(message: bytes) -> bool:
-    """Return whether a message is about a client whose SYN was not acknowledged."""
-    sent, _ = _byte_counts(message) or (None, None)
-    return sent == 0
-
-
-def _sockets(states: int, inodes: Container[int] | None = None) -> Iterator[TcpSocket]:
+def sockets_in(states: int, inodes: Container[int] | None = None) -> Iterator[TcpSocket]:
+    """Yield the TCP sockets whose state is in the bit mask `states`. Raises OSError."""
     # Parse only after both dumps, so that a short connection has less time to close.
     for message in _split([*_query(socket.AF_INET, states), *_query(socket.AF_INET6, states)]):
         inode = _INODE.unpack_from(message)[0]
@@ -162,13 +150,13 @@ def _exchange(query: bytes, flags: int) -> Iterator[bytes]:
 
 def _parse(inode: int, message: bytes) -> TcpSocket:
     family, state, local_port, remote_port, local_ip, remote_ip = _ENDS.unpack_from(message)
-    sent, received = _byte_counts(message) or (0, 0)
+    sent, received = byte_counts(message) or (0, 0)
     local = Endpoint(_ip_address(family, local_ip), local_port)
     remote = Endpoint(_ip_address(family, remote_ip), remote_port)
     return TcpSocket(inode, state == _LISTEN, local, remote, sent, received)
 
 
-def _byte_counts(message: bytes) -> tuple[int, ...] | None:
+def byte_counts(message: bytes) -> tuple[int, ...] | None:
     """Return the acknowledged and the received bytes, if the message has them."""
     at = _INODE.size
     while at + _BYTE_COUNTS.size <= len(message):

@@ -10,7 +10,6 @@ from harness.environments.pods import ManagesPods
 from harness.environments.protocol import (
     CanCutClients,
     CanKill,
-    CanMoveEndpoint,
     CanPartition,
     CanPause,
     CanStart,
@@ -165,26 +164,6 @@ def min_nodes(count: int) -> Requirement:
     )
 
 
-def is_only_listed(env: Environment) -> bool:
-    """Return whether `harness list` created an environment, with example options."""
-    return isinstance(env, CanMoveEndpoint) and env.given.only_listed
-
-
-def _check_has_applications(target: Database, env: Environment) -> str | None:
-    if is_only_listed(env) or (isinstance(env, CanMoveEndpoint) and env.admits):
-        return None
-    return (
-        "it acts only on an application; pass --application or --driver, or use `harness up` or "
-        "the pytest fixture"
-    )
-
-
-def needs_application(fault: object) -> bool:
-    """Return whether a fault is unavailable to the harness's own workloads."""
-    return APPLICATIONS in getattr(fault, "requires", ())
-
-
-APPLICATIONS = Requirement("an application under test", _check_has_applications)
 KILLS = environment_can(CanKill, "kill processes")
 PAUSES = environment_can(CanPause, "pause processes")
 NODE_LINKS = if_permitted(

@@ -7,6 +7,7 @@ from typing import Any
 
 from harness.environments.file_copies import DamageLog
 from harness.environments.protocol import runs_models
+from harness.environments.real import gateway_of
 from harness.errors import EnvironmentFailed, error_reason
 from harness.history import events
 from harness.history.events import FaultBegan, FaultEnded
@@ -18,7 +19,6 @@ from harness.nemesis.in_memory import InMemoryFault
 from harness.nemesis.partition import Partition
 from harness.nemesis.protocol import Effect, Fault, Injected, NoPrimary, Skipped
 from harness.nemesis.system import System
-from harness.plugins.applications.proxy.faults import ProxiesApplications
 from harness.points import sometimes
 
 # Long enough for a node to start and load its data; a fault that takes longer has failed.
@@ -94,12 +94,9 @@ class Nemesis:
         return int(self._system.env.now() - began)
 
     async def follow_restarts(self) -> None:
-        """Clear restarted servers of earlier faults, and let applications connect to them."""
+        """Clear restarted servers of earlier faults, and notify the environment."""
         await self._follow_in_memory_faults()
-        env = self._system.env
-        if isinstance(env, ProxiesApplications) and env.admits:
-            with contextlib.suppress(EnvironmentFailed):  # the run reports a lost proxy
-                await env.proxy.reopen()
+        await gateway_of(self._system.env).after_restarts()
 
     async def _follow_in_memory_faults(self) -> None:
         for fault in list(self._in_memory.values()):

@@ -1,5 +1,6 @@
 """Faults that degrade the network links of one process without partitioning it."""
 
+from collections.abc import Awaitable, Callable
 from dataclasses import replace
 from typing import Any, ClassVar, Literal, get_args
 
@@ -10,6 +11,7 @@ from harness.environments.protocol import (
     CanCutClients,
     CanDisconnect,
     CanDropPackets,
+    CanMoveEndpoint,
     CanPartition,
     CanReorderPackets,
     Environment,
@@ -39,7 +41,7 @@ from harness.nemesis.protocol import (
     rolled_back_on_failure,
 )
 from harness.nemesis.system import System
-from harness.plugins.applications.proxy.faults import ProxiesApplications, silence_applications
+from harness.registry import Group, load
 
 Way = Literal["both", "in", "out"]
 Links = list[tuple[str, str]]  # directed pairs (from, to)
@@ -49,8 +51,9 @@ WAY = Parameter(
     "the affected traffic: `in` (to the victim), `out` (from the victim) or `both`",
     optional=True,
 )
-KEEPALIVE_ANSWERED = (
-    "TCP keepalive could not detect this, because this system cannot drop the application's packets"
+# Extends an injection of `half-open` to the connections of applications.
+_FOR_APPLICATIONS = Group[Callable[[System[Any, Any], Arguments, Injection], Awaitable[Injection]]](
+    "harness.application_faults"
 )
 
 
@@ -306,23 +309,10 @@ class HalfOpen(LinkFault):
 
     async def inject(self, system: System[Any, Any], arguments: Arguments) -> Injection:
         blocked = await super().inject(system, arguments)
-        if not isinstance(system.env, ProxiesApplications) or not system.env.admits:
+        if not isinstance(system.env, CanMoveEndpoint) or not system.env.admits:
             return blocked
-        # Only applications are under test here. The harness's clients and the nodes get their
-        # connections back, so that the database recovers within the time that a run allows.
-        after, links = arguments.get("after", "dead"), links_of(system, blocked.did["node"])
         async with rolled_back_on_failure(blocked):
-            found = await silence_applications(system.env.proxy, links, permanently=after == "dead")
-        did = {**blocked.did, "applications": found.connections, "after": after}
-        if found.answering:
-            did["keepalive"] = KEEPALIVE_ANSWERED
-
-        async def heal() -> Effect:
-            effect = await blocked.heal()
-            # The kernel drops an application's packets, so the proxy counts no bytes for them.
-            return Effect(effect.effective or found.connections > 0, effect.measured)
-
-        return Injection(did, heal)
+            return await load(_FOR_APPLICATIONS, "half-open")(system, arguments, blocked)
 
     def limitation(self, system: System[Any, Any], node: str) -> str | None:
         """Return a note for the history if only client links can be blocked, else None."""

@@ -8,8 +8,9 @@ inform them; otherwise the proxy rewrites the address in replies to applications
 
 from dataclasses import replace
 
-from harness.db import ChangesAddresses, Database, MovesSlots
-from harness.environments.protocol import CanChangeAddress, CanMoveEndpoint, Environment
+from harness.db import ChangesAddresses, Database
+from harness.environments.protocol import CanChangeAddress, Environment
+from harness.environments.real import gateway_of
 from harness.inputs.addresses import format_server_address
 from harness.nemesis import victims
 from harness.nemesis.availability import Requirement, environment_can
@@ -54,28 +55,15 @@ class NewAddress(Definition):
         node = victims.resolve(arguments["victim"], system)
         if node not in system.env.nodes:
             raise Skipped(f"{node} is not a node, and only nodes can change their address")
-        if arguments["victim"] != node and _is_last_seed(node, system):
-            raise Skipped(
-                f"{node} has the last working address in REDIS_CLUSTER_NODES; to move it anyway, "
-                f"pass victim={node}"
-            )
+        if arguments["victim"] != node:
+            unmoved = set(system.env.nodes) - system.moved
+            if why := gateway_of(system.env).why_address_must_stay(node, unmoved, system.target):
+                raise Skipped(f"{why}; to move it anyway, pass victim={node}")
         moving = _MovingNode(system, node)
         async with rolled_back_on_failure(moving):
             system.down.add(node)
             await system.env.kill(node)
         return moving
-
-
-def _is_last_seed(node: str, system: System[CanChangeAddress, Database]) -> bool:
-    """Return whether a cluster application's list of nodes has only this node's address left.
-
-    In production that list holds DNS names, so a correct client can always connect again.
-    """
-    env = system.env
-    has_list = (
-        isinstance(env, CanMoveEndpoint) and env.admits and isinstance(system.target, MovesSlots)
-    )
-    return has_list and set(env.nodes) - system.moved == {node}
 
 
 class _MovingNode:

@@ -12,15 +12,16 @@ from pathlib import Path
 
 import pytest
 
-from harness.environments.fault_proxy import REOPENED
-from harness.environments.fault_proxy.links import Port
 from harness.environments.ports import LOOPBACK, accepts_connections
 from harness.native._core import Traffic
-from harness.plugins.applications.proxy import refusals
+from harness.plugins.applications.proxy import REOPENED, refusals
+from harness.plugins.applications.proxy.control import ApplicationControl
 from harness.plugins.applications.proxy.faults import silence_applications
+from harness.plugins.applications.proxy.links import ApplicationPort
 from harness.plugins.applications.recording import frames
+from tests.support.application.echo_proxy import with_application_proxy
 from tests.support.conditions import closed_port
-from tests.support.environments.echo_proxy import round_trip, stays_silent, with_proxy
+from tests.support.environments.echo_proxy import round_trip, stays_silent
 
 pytestmark = pytest.mark.real
 linux_only = pytest.mark.skipif(sys.platform != "linux", reason="needs socket filters")
@@ -64,7 +65,7 @@ def test_refused_attempts_are_recorded_or_marked_as_unobserved(
     async def main() -> None:
         accepted: asyncio.Queue[socket.socket] = asyncio.Queue()
         recorder = refusals.RefusalRecorder(traffic, "n1", shared=mode == "shared port")
-        port = Port(accepted.put, recorder)
+        port = ApplicationPort(accepted.put, recorder)
         port.expect_applications()
         await port.open()
         with socket.create_connection((LOOPBACK, port.number)), await accepted.get():
@@ -93,8 +94,8 @@ def test_refused_attempts_are_recorded_or_marked_as_unobserved(
 
 def test_a_connection_that_never_reaches_the_server_is_marked(tmp_path: Path) -> None:
     async def test(proxy, port, echo) -> None:
-        await proxy.record(tmp_path / "traffic")
-        port = await proxy.follow("c", "s")
+        await ApplicationControl(proxy).record(tmp_path / "traffic")
+        port = await ApplicationControl(proxy).follow("c", "s")
         reader, writer = await asyncio.open_connection(LOOPBACK, port)
         await round_trip(reader, writer, b"+a\r\n")
         with closed_port() as dead:
@@ -102,10 +103,10 @@ def test_a_connection_that_never_reaches_the_server_is_marked(tmp_path: Path) ->
             with pytest.raises(ConnectionResetError):  # noqa: PT012  # either step may see it
                 reader, _ = await asyncio.open_connection(LOOPBACK, port)
                 await reader.read()
-        await proxy.end_recording()
+        await ApplicationControl(proxy).end_recording()
         writer.close()
 
-    with_proxy(tmp_path, test)
+    with_application_proxy(tmp_path, test)
     recorded = frames.read(tmp_path / "traffic")
     assert [frame.connection for frame in recorded if frame.kind == frames.UNREACHED] == [2]
 
@@ -115,7 +116,7 @@ def test_half_open_connections_stay_dead_unless_they_may_resume(
     tmp_path: Path, permanently: bool
 ) -> None:
     async def test(proxy, own_port, echo) -> None:
-        port = await proxy.open_application_port("c", "s", [])
+        port = await ApplicationControl(proxy).open_application_port("c", "s", [])
         reader, writer = await asyncio.open_connection(LOOPBACK, port)
         own = await asyncio.open_connection(LOOPBACK, own_port)
         for connection in (reader, writer), own:
@@ -136,7 +137,7 @@ def test_half_open_connections_stay_dead_unless_they_may_resume(
         for each in writer, own[1], new[1]:
             each.close()
 
-    with_proxy(tmp_path, test)
+    with_application_proxy(tmp_path, test)
 
 
 @linux_only
@@ -149,10 +150,10 @@ def test_the_kernel_of_a_client_detects_a_half_open_connection(
     async def test(proxy, own_port, echo) -> None:
         context = None
         if tls:
-            await proxy.require_tls(tmp_path / "tls")
+            await ApplicationControl(proxy).require_tls(tmp_path / "tls")
             context = ssl.create_default_context(cafile=tmp_path / "tls" / "ca.pem")
-        await proxy.record(tmp_path / "traffic")
-        port = await proxy.open_application_port("c", "s", [])
+        await ApplicationControl(proxy).record(tmp_path / "traffic")
+        port = await ApplicationControl(proxy).open_application_port("c", "s", [])
         reader, writer = await asyncio.open_connection(LOOPBACK, port, ssl=context)
         await round_trip(reader, writer, b"+a\r\n")
         if (await silence_applications(proxy, LINK, permanently=True)).answering:
@@ -168,15 +169,18 @@ def test_the_kernel_of_a_client_detects_a_half_open_connection(
         with pytest.raises(TimeoutError) as raised:
             await reader.read(1)
         assert raised.value.errno == errno.ETIMEDOUT
-        await proxy.end_recording()
+        await ApplicationControl(proxy).end_recording()
 
-    with_proxy(tmp_path, test)
+    with_application_proxy(tmp_path, test)
     assert frames.HALF_OPEN in [frame.kind for frame in frames.read(tmp_path / "traffic")]
 
 
 def test_applications_are_refused_from_a_crash_until_the_server_listens(tmp_path: Path) -> None:
     async def test(proxy, own_port, echo) -> None:
-        ports = await proxy.follow("c", "s"), await proxy.open_application_port("c", "s", None)
+        ports = (
+            await ApplicationControl(proxy).follow("c", "s"),
+            await ApplicationControl(proxy).open_application_port("c", "s", None),
+        )
         with socket.socket() as server:
             server.bind((LOOPBACK, 0))
             await proxy.update_address("s", server.getsockname())
@@ -193,27 +197,27 @@ def test_applications_are_refused_from_a_crash_until_the_server_listens(tmp_path
                 while not await accepts_connections(port):
                     await asyncio.sleep(0.01)
 
-    with_proxy(tmp_path, test)
+    with_application_proxy(tmp_path, test)
 
 
 @pytest.mark.parametrize("is_named", [False, pytest.param(True, marks=linux_only)])
 def test_the_endpoint_refuses_while_it_leads_to_a_dead_node(tmp_path: Path, is_named: bool) -> None:
     async def test(proxy, own_port, echo) -> None:
-        await proxy.record(tmp_path / "traffic")
+        await ApplicationControl(proxy).record(tmp_path / "traffic")
         await proxy.link("c", "t", (LOOPBACK, own_port))
         hosts = tmp_path / "hosts" if is_named else None
-        port = await proxy.follow("c", "s", hosts=hosts)
+        port = await ApplicationControl(proxy).follow("c", "s", hosts=hosts)
         for dead, followed in product("st", "sts"):
             for node in "st":
                 await proxy.refuse(node, refuse=node == dead)
-            assert await proxy.follow("c", followed, hosts=hosts) == port
+            assert await ApplicationControl(proxy).follow("c", followed, hosts=hosts) == port
             host = "127.0.0.2" if is_named and followed == "t" else LOOPBACK
             with socket.socket() as client:
                 assert client.connect_ex((host, port)) == errno.ECONNREFUSED * (followed == dead)
         await proxy.refuse("t", refuse=False)
-        await proxy.end_recording()
+        await ApplicationControl(proxy).end_recording()
 
-    with_proxy(tmp_path, test)
+    with_application_proxy(tmp_path, test)
     if sys.platform == "linux" and (observer := refusals._observe_resets(0)):
         observer.close()
         recorded = frames.read(tmp_path / "traffic")

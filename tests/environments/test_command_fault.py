@@ -11,10 +11,11 @@ import redis.exceptions as rx
 from redis.asyncio import Redis
 
 from harness.history.operations import NO_REPLY
+from harness.plugins.applications.models.recorded import model_of_commands
 from harness.plugins.applications.proxy.faults import CommandRule, add_rule, remove_rule
+from harness.plugins.applications.proxy.gateway import admitted_gateway
 from harness.plugins.applications.recording import frames
 from harness.plugins.applications.recording.operations import operations
-from harness.running.resolution.resolving import model_of_commands
 from harness.spec import Spec
 from tests.support.application.live_traffic import record_application, tls_client_options
 
@@ -49,7 +50,7 @@ def test_an_injected_error_equals_the_rejection_by_a_real_server(
 
     async def application(env: Any) -> None:
         nonlocal affected
-        assert env.proxy.has_server_commands
+        assert admitted_gateway(env).has_server_commands
         async with connect(env, protocol) as client:
             await client.set("a", 5)
             await client.execute_command("ACL", "SETUSER", "default", "-incr")

@@ -15,7 +15,7 @@ from harness.environments.dependencies import server_files
 from harness.environments.docker import image
 from harness.environments.preload.control import library_path
 from harness.nemesis import catalogue
-from harness.nemesis.availability import needs_application
+from harness.plugins.applications.faults.requirement import needs_application
 from harness.redis.binaries import find_server
 from tests.environments.conftest import harness, run_in
 from tests.environments.plans import (

@@ -7,14 +7,15 @@ from pathlib import Path
 
 import pytest
 
-from harness.environments.fault_proxy import BUNDLE, CA
 from harness.environments.fault_proxy.control import ProxyControl
 from harness.environments.ports import LOOPBACK
+from harness.plugins.applications.proxy import BUNDLE, CA
+from harness.plugins.applications.proxy.control import ApplicationControl
+from tests.support.application.echo_proxy import with_application_proxy
 from tests.support.environments.echo_proxy import (
     BOTH_DIRECTIONS,
     EchoServer,
     round_trip,
-    with_proxy,
 )
 
 pytestmark = pytest.mark.real
@@ -23,8 +24,8 @@ PAYLOAD_BYTES = 5 << 20  # larger than all buffers on the path
 
 async def open_tls_port(proxy: ProxyControl, folder: Path) -> int:
     """Enable TLS in the proxy, and return the port that leads to the echo server."""
-    await proxy.require_tls(folder)
-    return await proxy.open_application_port("c", "s", [LOOPBACK])
+    await ApplicationControl(proxy).require_tls(folder)
+    return await ApplicationControl(proxy).open_application_port("c", "s", [LOOPBACK])
 
 
 def test_the_server_receives_plain_bytes_and_the_client_gets_the_full_echo(tmp_path: Path) -> None:
@@ -41,7 +42,7 @@ def test_the_server_receives_plain_bytes_and_the_client_gets_the_full_echo(tmp_p
             await echo.ended.wait()
             echo.ended.clear()
 
-    with_proxy(tmp_path, test)
+    with_application_proxy(tmp_path, test)
 
 
 def test_partition_blocks_tls_handshakes(tmp_path: Path) -> None:
@@ -56,7 +57,7 @@ def test_partition_blocks_tls_handshakes(tmp_path: Path) -> None:
         assert await round_trip(reader, writer, b"a") == b"a"
         writer.close()
 
-    with_proxy(tmp_path, test)
+    with_application_proxy(tmp_path, test)
 
 
 def test_client_without_tls_or_trusted_ca_reaches_no_server(tmp_path: Path) -> None:
@@ -70,4 +71,4 @@ def test_client_without_tls_or_trusted_ca_reaches_no_server(tmp_path: Path) -> N
         writer.close()
         assert echo.writers == []
 
-    with_proxy(tmp_path, test)
+    with_application_proxy(tmp_path, test)

@@ -83,7 +83,7 @@ def test_reply_after_client_close_is_recorded_as_undelivered(tmp_path: Path) -> 
         writer.write(encode_command("SET", "a", "1"))
         writer.close()
         await writer.wait_closed()
-        while not (await env.proxy.heard()).commands:
+        while not (await env.heard()).commands:
             await asyncio.sleep(0.01)
         await env.resume("n1")
         await wait_until_async(lambda: sockets_of(env.proxy.pid) <= unconnected)

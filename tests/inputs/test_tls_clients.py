@@ -16,12 +16,12 @@ import pytest
 import redis
 
 from harness.environments.docker import engine
-from harness.environments.fault_proxy import BUNDLE, CA
 from harness.environments.kubernetes import client as kubernetes
 from harness.environments.kubernetes.kubeconfig import Cluster
 from harness.environments.ports import LOOPBACK, PortReservations
 from harness.errors import Unreachable, UsageError
 from harness.host import Address
+from harness.plugins.applications.proxy import BUNDLE, CA
 from harness.plugins.applications.proxy.certificates import HOSTS, create_server_context
 from harness.plugins.applications.proxy.private_hosts import HOST_NAME
 from harness.redis import discovery

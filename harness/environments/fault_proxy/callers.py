@@ -3,7 +3,7 @@
 import os
 import socket
 import struct
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Mapping
 from pathlib import Path
 
 from harness.environments.process_tree import ProcessTree
@@ -24,7 +24,7 @@ def identify_caller(
         groups: Process names by process group id.
         trees: The process trees of the group leaders. Their members count as part of the group.
     """
-    inode = _socket_inode(peer, own)
+    inode = socket_inode(peer, own)
     # No process owns a closed socket. Searching for one would delay the other connections, until
     # clients with short timeouts abandon those too.
     if not inode:
@@ -42,21 +42,7 @@ def identify_caller(
     return None
 
 
-def socket_link(accepted: socket.socket) -> str:
-    """Return how /proc names the other end of a connection; "" if no local process has it."""
-    try:
-        inode = _socket_inode(accepted.getpeername(), accepted.getsockname())
-    except OSError:  # the connection was reset, or this system has no /proc
-        return ""
-    return f"socket:[{inode}]" if inode else ""
-
-
-def is_caller_connected(peer: Address, own: Address) -> bool:
-    """Return whether a process still owns the other end of a connection."""
-    return bool(_socket_inode(peer, own))
-
-
-def _socket_inode(local: Address, remote: Address) -> int | None:
+def socket_inode(local: Address, remote: Address) -> int | None:
     """Return the inode of a socket, by its local and its remote address; 0 if it is closed."""
     inode = inode_of(local, remote)
     return _inode_from_proc(local, remote) if inode is None else inode
@@ -90,18 +76,18 @@ def _group_members(groups: Mapping[int, str]) -> Iterable[tuple[int, int]]:
                 continue
 
 
-def find_descriptor(pid: int, link: str, among: Sequence[str] = ()) -> str | None:
-    """Return the number of a process's descriptor that links to `link`, by default among all."""
+def find_descriptor(pid: int, link: str) -> str | None:
+    """Return the number of a process's descriptor that links to `link`."""
     folder = f"{PROC}/{pid}/fd"
     try:
-        numbers = among or os.listdir(folder)
+        numbers = os.listdir(folder)
     except OSError:
         return None
     # A new connection usually has a high number.
-    return next((n for n in reversed(numbers) if _link_target(f"{folder}/{n}") == link), None)
+    return next((n for n in reversed(numbers) if link_target(f"{folder}/{n}") == link), None)
 
 
-def _link_target(path: str) -> str:
+def link_target(path: str) -> str:
     try:
         return os.readlink(path)
     except OSError:

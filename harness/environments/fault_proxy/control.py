@@ -3,32 +3,27 @@
 import asyncio
 import json
 import subprocess
-from collections.abc import AsyncIterator, Collection, Sequence
+from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager, suppress
 from pathlib import Path
-from typing import Any, NamedTuple
+from typing import Any
 
 from harness.environments.nodes import CLIENT
-from harness.environments.protocol import Grudge, TrafficCounts
+from harness.environments.protocol import Grudge
 from harness.errors import EnvironmentFailed
 from harness.host import Address
-from harness.inputs.credentials import Credentials
 from harness.inputs.search_path import python_command
 
 
-class CommandRow(NamedTuple):
-    """A command or subcommand in the proxy's table; see `command_table.hpp`."""
-
-    name: str
-    category: str
-    key_specs: list[dict[str, int | str]]
-    is_ordinary: bool
-
-
 class ProxyControl:
-    """Starts the fault proxy's process, and implements `Network` by sending it commands."""
+    """Starts the fault proxy's process, and implements `Network` by sending it commands.
+
+    Attributes:
+        module: The module that `open` runs as the proxy's process.
+    """
 
     def __init__(self, log: Path, seed: int) -> None:
+        self.module = "harness.environments.fault_proxy.server"
         self._log = log
         self._seed = seed
         self._process: asyncio.subprocess.Process | None = None
@@ -36,13 +31,12 @@ class ProxyControl:
         self._reader: asyncio.Task[None] | None = None
         self._last_id = 0
         self._shaped: set[tuple[str, str]] = set()
-        self.has_server_commands = False  # whether its command table came from a server
         self.ended = False  # set when the proxy closes its stdout
 
     async def open(self) -> None:
         with self._log.open("wb") as log:
             self._process = await asyncio.create_subprocess_exec(
-                *python_command("harness.environments.fault_proxy.server", str(self._seed)),
+                *python_command(self.module, str(self._seed)),
                 stdin=subprocess.PIPE,
                 stdout=subprocess.PIPE,
                 stderr=log,
@@ -93,18 +87,20 @@ class ProxyControl:
         except (TimeoutError, OSError) as e:
             raise EnvironmentFailed(f"the fault proxy did not respond; see {self._log}") from e
 
+    def post(self, do: str) -> None:
+        """Send a command without waiting for its reply. Do nothing if the proxy is not running."""
+        if self._process is not None and self._process.stdin is not None:
+            request = json.dumps({"id": 0, "do": do, "args": {}})
+            with suppress(OSError):
+                self._process.stdin.write(request.encode() + b"\n")
+
     async def link(self, source: str, sink: str, to: Address, port_name: str = CLIENT) -> int:
         """Open a proxy port that forwards from `source` to `sink` at `to`; return its number."""
         destination = {"host": to[0], "port": to[1], "port_name": port_name}
         return int(await self.send_command("link", source=source, sink=sink, **destination))
 
     async def open_shared_port(
-        self,
-        sources: Sequence[str],
-        sink: str,
-        to: Address,
-        port_name: str = CLIENT,
-        outside: str = "",
+        self, sources: Sequence[str], sink: str, to: Address, port_name: str = CLIENT
     ) -> int:
         """Open one proxy port through which all `sources` reach `sink`; return its number.
 
@@ -112,94 +108,16 @@ class ProxyControl:
             sources: Processes that are registered with `guard`, so that the proxy can identify
                 them.
             to: The address on which `sink` listens.
-            outside: The client host as which connections from applications are treated.
         """
         destination = {"host": to[0], "port": to[1], "port_name": port_name}
-        return int(
-            await self.send_command(
-                "common", sources=sources, sink=sink, outside=outside, **destination
-            )
-        )
-
-    async def open_application_port(
-        self, source: str, sink: str, hosts: Sequence[str] | None
-    ) -> int:
-        """Open a local port on which applications reach `sink`, and return it.
-
-        Their traffic is recorded, and is subject to the faults of the link from `source` to `sink`.
-        `hosts` are the names under which other servers know `sink`; None to rewrite no replies.
-        """
-        return int(await self.send_command("public", source=source, sink=sink, hosts=hosts))
-
-    async def open_unshared_port(self, source: str, sink: str) -> int:
-        """Open a port that applications use instead of the shared port of `sink`; return it."""
-        return int(await self.send_command("unshared", sink=sink, outside=source))
-
-    async def add_aliases(self, sink: str, hosts: Sequence[str], port: int) -> None:
-        """Also replace `port` on these hosts with the applications' port for `sink` in replies."""
-        await self.send_command("alias", sink=sink, hosts=hosts, port=port)
-
-    async def substitute_port(self, sink: str, announced: int, public: int) -> None:
-        """Replace the proxy's port `announced` with `public` in the replies to applications."""
-        await self.send_command("substitute", sink=sink, announced=announced, public=public)
-
-    async def require_tls(self, folder: Path, servers: Credentials | None = None) -> None:
-        """Require TLS from applications, see `tls`.
-
-        `servers` holds the TLS settings for connecting to the servers; None if they do not use TLS.
-        """
-        names = "tls_ca", "tls_cert", "tls_key", "any_name"  # the password is not sent
-        settings = None if servers is None else {name: getattr(servers, name) for name in names}
-        await self.send_command("secure", folder=str(folder), servers=settings)
-
-    async def record(self, path: Path, **limits: int) -> None:
-        """Record the applications' traffic in the format of `recording.frames`.
-
-        `limits` may set `most_bytes` and `most_commands`.
-        """
-        await self.send_command("record", path=str(path), **limits)
-
-    async def follow(
-        self, source: str, sink: str, *, reset: bool = True, hosts: Path | None = None
-    ) -> int:
-        """Point the applications' port for the current primary at `sink`; return its number.
-
-        Args:
-            reset: Whether to reset the connections to the former primary.
-            hosts: The private hosts file, if the endpoint is a name that changes its address.
-        """
-        path = None if hosts is None else str(hosts)
-        return int(
-            await self.send_command("follow", source=source, sink=sink, reset=reset, hosts=path)
-        )
-
-    async def start_hanging(self, partition: int, processes: Sequence[str]) -> None:
-        """Leave the applications' attempts to connect to some processes unanswered."""
-        await self.send_command("start_hanging", partition=partition, processes=processes)
-
-    async def stop_hanging(self, partition: int) -> int:
-        """Undo `start_hanging`, and return the number of dropped SYN packets."""
-        return int(await self.send_command("stop_hanging", partition=partition))
-
-    async def heard(self) -> TrafficCounts:
-        """Return the counts of the traffic recorded so far."""
-        return TrafficCounts(*await self.send_command("heard"))
-
-    async def origins(self) -> Collection[str]:
-        """Return the local addresses of all connections that the proxy has opened."""
-        return frozenset(await self.send_command("origins"))
-
-    async def end_recording(self) -> None:
-        """Stop recording and flush the file. Raises `EnvironmentFailed` if it is incomplete."""
-        if (reason := await self.send_command("end_recording")) is not None:
-            raise EnvironmentFailed(reason)
+        return int(await self.send_command("common", sources=sources, sink=sink, **destination))
 
     @asynccontextmanager
     async def starting(self) -> AsyncIterator[None]:
         """Make the proxy hold unidentified connections while a process is being started.
 
-        A new process may connect before it is registered with `guard`, and would be mistaken for an
-        application.
+        A new process may connect before it is registered with `guard`, and would not be
+        identified.
         """
         await self.send_command("starting", begins=True)
         try:
@@ -221,10 +139,6 @@ class ProxyControl:
         """Refuse new connections to a process that is dead, or accept them again."""
         await self.send_command("refuse", sink=sink, refuse=refuse)
 
-    async def reopen(self) -> None:
-        """Accept applications for all servers that listen, without waiting for the proxy's poll."""
-        await self.send_command("reopen")
-
     async def handle_killed(self, process: str, *, drop_held: bool) -> None:
         """Refuse new connections to a killed process, and discard the bytes that died with it.
 
@@ -241,12 +155,10 @@ class ProxyControl:
     async def move(self, sink: str, numbers: Sequence[int]) -> dict[int, int]:
         """Replace ports that lead to a dead process, and return the new number of each.
 
-        The old ports refuse connections from now on, and replies to applications name the new port.
+        The old ports refuse connections from now on.
         """
         new = await self.send_command("move", sink=sink, numbers=numbers)
-        moved = dict(zip(numbers, new, strict=True))
-        await self.send_command("rename", sink=sink, moved=list(moved.items()))
-        return moved
+        return dict(zip(numbers, new, strict=True))
 
     async def apply(self, grudge: Grudge) -> None:
         flows = [(source, sink) for sink in sorted(grudge) for source in sorted(grudge[sink])]
@@ -291,11 +203,6 @@ class ProxyControl:
 
     async def close(self) -> None:
         if self._process is not None and self._process.stdin is not None:
-            # Announce a normal shutdown, so that the proxy keeps the recording. The reply is not
-            # awaited.
-            leave = {"id": 0, "do": "leave_record", "args": {}}
-            with suppress(OSError):  # the proxy has already exited
-                self._process.stdin.write(json.dumps(leave).encode() + b"\n")
             self._process.stdin.close()
             try:
                 async with asyncio.timeout(5):

@@ -13,7 +13,7 @@ For example, the replica n2 connects to the primary n1, which uses the link (n2,
 flow (n1, n2) holds back the replication stream. It also blocks TCP's acknowledgements of the flow
 (n2, n1), which therefore stalls after a few segments.
 
-Python accepts connections and identifies the connecting process. C++ code copies, holds and records
+Python accepts connections and identifies the connecting process. C++ code copies and holds
 the bytes (`harness/native/proxy/traffic.hpp`), at a fraction of asyncio's cost for each request.
 
 A port of the proxy belongs to one link, or is shared by all peers of a process; then the owner of
@@ -32,16 +32,13 @@ from functools import partial
 from socket import socket
 from typing import Any
 
-from harness.environments.fault_proxy.callers import identify_caller, is_caller_connected
+from harness.environments.fault_proxy.callers import identify_caller
 from harness.environments.fault_proxy.links import AcceptHandler, Flow, Link, Pair, Port
+from harness.environments.fault_proxy.liveness import Liveness
 from harness.environments.nodes import CLIENT, link_end_name, link_end_names
 from harness.environments.process_tree import ProcessTree
+from harness.host import Address
 from harness.native._core import Traffic
-from harness.plugins.applications.proxy.hanging import HangingConnects
-from harness.plugins.applications.proxy.liveness import Liveness
-from harness.plugins.applications.proxy.ports import ApplicationPorts
-from harness.plugins.applications.proxy.refusals import RefusalRecorder
-from harness.plugins.applications.proxy.sides import Side, Sides
 
 COUNTERS = ("passed", "held_total", "delayed", "held_now", "dropped")
 CALLER_POLL_S = 0.005
@@ -62,12 +59,7 @@ class Proxy:
         self.port_names: dict[str, None] = {CLIENT: None}
         self.guarded: dict[int, str] = {}  # process names by process group id
         self.trees: dict[int, ProcessTree] = {}  # the servers' process trees, by group id
-        self.liveness = Liveness(self._all_ports, self._refuses)
-        self.programs = ApplicationPorts(
-            self.traffic, self.links, self._open_application_port, self.liveness.update_ports
-        )
-        self.hanging = HangingConnects(self.traffic, self._application_ports)
-        self.sides = Sides(self.guarded, self._separate)
+        self.liveness = Liveness(self._all_ports)
         self.starting = 0  # the number of processes that are starting and not yet registered
 
     def flow(self, source: str, sink: str) -> Flow:
@@ -79,88 +71,42 @@ class Proxy:
         self.port_names.setdefault(port_name)
         source, sink = link_end_names(pair, port_name)
         flows = self.flow(source, sink), self.flow(sink, source)
-        link = self.links[source, sink] = Link(self.traffic, *flows, to)
-        link.on_refused, link.sides = self.liveness.refused, self.sides
+        link = self.links[source, sink] = self._new_link(*flows, to)
         return link
 
-    def _separate(self, pairs: list[tuple[int, str]]) -> None:
-        self.traffic.separate(pairs)
-        for link in self.links.values():
-            link.notify_healed()
+    def _new_link(self, there: Flow, back: Flow, to: Address) -> Link:
+        return Link(self.traffic, there, back, to)
 
-    async def do_watch_application(self, tester: int | None) -> None:
-        self.sides.is_enabled, self.sides.tester = True, tester
+    def _new_shared_port(self, sink: str, port_name: str, accepted: AcceptHandler) -> Port:
+        return Port(accepted)
 
-    async def do_split(self, partition: int, servers: list[list[str]]) -> list[Side] | str | None:
-        """See `Sides.split`. Return None if no application is being watched."""
-        return self.sides.split(partition, servers) if self.sides.is_enabled else None
-
-    async def do_rejoin(self, partition: int) -> None:
-        self.sides.heal(partition)
-
-    async def _refuses(self, process: str) -> bool:
-        link = next(link for (_, sink), link in self.links.items() if sink == process)
-        return await link.is_refused()
-
-    async def _open_application_port(self, sink: str, accepted: AcceptHandler) -> int:
-        return await self._open_port(sink, accepted, RefusalRecorder(self.traffic, sink))
-
-    async def _open_port(
-        self, sink: str, accepted: AcceptHandler, refusals: RefusalRecorder | None = None
-    ) -> int:
-        port = Port(accepted, refusals)
+    async def _open_port(self, sink: str, port: Port) -> int:
         await port.open()
         self.ports.setdefault(sink, []).append(port)
         return port.number
 
     async def handle(self, do: str, args: dict[str, Any]) -> Any:
-        handler = getattr(self, f"do_{do}", None) or getattr(self.programs, f"do_{do}")
-        return await handler(**args)
+        return await getattr(self, f"do_{do}")(**args)
 
     async def do_link(
         self, source: str, sink: str, host: str, port: int, port_name: str = CLIENT
     ) -> int:
         """Open a proxy port through which `source` reaches `sink`, and return its number."""
-        return await self._open_port(
-            sink, self._add_link((source, sink), port_name, (host, port)).accept
-        )
+        link = self._add_link((source, sink), port_name, (host, port))
+        return await self._open_port(sink, Port(link.accept))
 
     async def do_common(
-        self, sources: Sequence[str], sink: str, host: str, port: int, port_name: str, outside: str
+        self, sources: Sequence[str], sink: str, host: str, port: int, port_name: str
     ) -> int:
-        """Open one proxy port through which all `sources` reach `sink`, and return its number.
-
-        Connections from applications are recorded, and treated as coming from the client host
-        `outside`. If `outside` is empty, they are refused.
-        """
+        """Open one proxy port through which all `sources` reach `sink`, and return its number."""
         for source in sources:
             self._add_link((source, sink), port_name, (host, port))
         flows = Flow(self.traffic.flow()), Flow(self.traffic.flow())
         self.loopbacks[sink, port_name] = Link(self.traffic, *flows, (host, port))
-        refusals = RefusalRecorder(self.traffic, sink, shared=True) if outside else None
-        return await self._open_port(
-            sink, partial(self._accept_on_shared_port, sink, port_name, outside), refusals
-        )
+        accept = partial(self._accept_on_shared_port, sink, port_name)
+        return await self._open_port(sink, self._new_shared_port(sink, port_name, accept))
 
-    async def do_unshared(self, sink: str, outside: str) -> int:
-        """Open the applications' counterpart of a shared port, and return its number.
-
-        It identifies callers too, because a command such as MIGRATE can pass its address to a node.
-        """
-        accept = partial(self._accept_on_shared_port, sink, CLIENT, outside)
-        return await self._open_application_port(sink, accept)
-
-    async def do_diverted(self, source: str, sink: str, host: str) -> int:
-        """Open a port on `host` for applications in containers, and return its number."""
-        refusals = RefusalRecorder(self.traffic, sink, remote=True)
-        port = Port(self.programs.divert((source, sink)), refusals, (host, 0))
-        await port.open()
-        self.ports[sink].append(port)
-        return port.number
-
-    async def _accept_on_shared_port(
-        self, sink: str, port_name: str, application_host: str, sock: socket
-    ) -> None:
+    async def _accept_on_shared_port(self, sink: str, port_name: str, sock: socket) -> None:
         """Forward a connection on a port that several processes share, or else close it.
 
         The process that opened the connection determines which link's faults apply.
@@ -171,23 +117,25 @@ class Proxy:
             sock.close()
             return
         source = identify_caller(*ends, self.guarded, self.trees.values())
-        # A starting node that is mistaken for an application would escape partitions.
+        # A node that is starting may connect before it is registered.
         while not source and self.starting:
             await asyncio.sleep(CALLER_POLL_S)
             source = identify_caller(*ends, self.guarded, self.trees.values())
-        link = self.links.get(link_end_names((source or application_host, sink), port_name))
+        await self._route(source, sink, port_name, sock, ends)
+
+    async def _route(
+        self, source: str | None, sink: str, port_name: str, sock: socket, ends: Sequence[Address]
+    ) -> None:
+        """Pass a connection to the link of its caller `source`, or close it if there is none.
+
+        `ends` holds the caller's address and the proxy's address.
+        """
         if source == sink:
             await self.loopbacks[sink, port_name].accept(sock)
-        elif link is None:
-            sock.close()
-        elif source:
+        elif source and (link := self.links.get(link_end_names((source, sink), port_name))):
             await link.accept(sock)
         else:
-            for port in self.ports[sink]:
-                # A connection that is already closed may have been a node's.
-                if port.number == ends[1][1] and (source == "" or is_caller_connected(*ends)):
-                    port.expect_applications()
-            await link.accept(sock, recorded_as=sink, secured=self.programs.secured)
+            sock.close()
 
     def _flows_on_all_ports(self, pair: Pair) -> list[Pair]:
         """Return the (source, destination) names of the traffic between two processes, per port."""
@@ -205,18 +153,8 @@ class Proxy:
             link.notify_healed()
 
     def _all_ports(self) -> Iterator[tuple[str, Port]]:
-        yield from self.programs.endpoint_ports().items()
         for sink, ports in self.ports.items():
             yield from ((sink, port) for port in ports)
-
-    def _application_ports(self) -> Iterator[tuple[str, Port]]:
-        return ((sink, port) for sink, port in self._all_ports() if port.is_for_applications)
-
-    async def do_start_hanging(self, partition: int, processes: Sequence[str]) -> None:
-        self.hanging.start(partition, processes)
-
-    async def do_stop_hanging(self, partition: int) -> int:
-        return self.hanging.stop(partition)
 
     async def do_shape(
         self,
@@ -239,9 +177,6 @@ class Proxy:
         """Refuse new connections to a process, or accept them again."""
         await (self.liveness.killed(sink) if refuse else self.liveness.started(sink))
 
-    async def do_reopen(self) -> None:
-        await self.liveness.reopen()
-
     async def do_move(self, sink: str, numbers: Sequence[int]) -> list[int]:
         """Replace ports of a dead process with new ports, and return the new numbers in order.
 
@@ -255,12 +190,6 @@ class Proxy:
             self.retired.append(old)
             moved.append(new.number)
         return moved
-
-    async def do_known_ports(self, sink: str) -> list[int]:
-        """Return the source ports of recorded connections to `sink`, and all listening ports."""
-        listening = {port.number for each in (*self.ports.values(), self.retired) for port in each}
-        recorded = (link.recorded_ports for (_, to), link in self.links.items() if to == sink)
-        return sorted(listening.union(*recorded))
 
     async def do_reset(self, source: str, sink: str) -> int:
         found = (self.links.get(pair) for pair in self._flows_on_all_ports((source, sink)))
@@ -277,30 +206,6 @@ class Proxy:
             for pair in self._flows_on_all_ports((source, sink)):
                 if pair in self.links:
                     self.traffic.silence(self.links[pair].there.number, silent)
-
-    async def do_silence_applications(self, pairs: list[Pair], permanently: bool) -> list[int]:
-        """Block applications' connections; return their count, and how many answer keepalives."""
-        links = [self.links[source, sink] for source, sink in pairs if (source, sink) in self.links]
-        found = [
-            self.traffic.silence_applications(each.there.number, permanently) for each in links
-        ]
-        return [sum(count for count, _ in found), sum(answering for _, answering in found)]
-
-    async def do_reset_dead(self) -> None:
-        self.traffic.reset_dead()
-
-    async def do_set_commands(self, rows: list[Sequence[object]]) -> None:
-        self.traffic.set_commands(rows)
-
-    async def do_enable_probes(self, request: str, expects_wait: bool) -> None:
-        self.traffic.enable_probes(request, expects_wait)
-
-    async def do_add_rule(self, **rule: Any) -> int:
-        """Start a `command` fault with the fields of `CommandRule`, and return its id."""
-        return self.traffic.add_rule(**rule)
-
-    async def do_remove_rule(self, rule: int) -> tuple[int, int]:
-        return self.traffic.remove_rule(rule)
 
     async def do_killed(self, source: str, drop_held: bool) -> None:
         """Discard the held bytes of a killed process that exceed a socket's buffer, or all."""
@@ -350,11 +255,15 @@ class Proxy:
             with contextlib.suppress(ProcessLookupError, PermissionError):
                 os.killpg(pid, signal.SIGKILL)
 
+    async def end(self) -> None:
+        """Stop forwarding, because the proxy is about to exit."""
+        self.traffic.end()
 
-async def serve(seed: int) -> None:
+
+async def serve(kind: type[Proxy], seed: int) -> None:
     """Execute the commands from stdin until it ends, then kill the registered process groups."""
     loop = asyncio.get_running_loop()
-    proxy = Proxy(seed)
+    proxy = kind(seed)
     reader = asyncio.StreamReader(limit=1 << 20)
     await loop.connect_read_pipe(lambda: asyncio.StreamReaderProtocol(reader), sys.stdin)
     try:
@@ -371,20 +280,16 @@ async def serve(seed: int) -> None:
             sys.stdout.flush()
     finally:
         proxy.kill_guarded()
-        try:
-            await proxy.programs.do_end_recording()
-        finally:
-            proxy.traffic.end()
-            proxy.programs.delete_record()
+        await proxy.end()
 
 
-def main() -> None:
+def main(kind: type[Proxy]) -> None:
     # Ctrl-C reaches the whole terminal group; only the harness decides when this process ends.
     signal.signal(signal.SIGINT, signal.SIG_IGN)
     signal.signal(signal.SIGTERM, signal.SIG_IGN)
     with contextlib.suppress(BrokenPipeError):
-        asyncio.run(serve(int(sys.argv[1])))
+        asyncio.run(serve(kind, int(sys.argv[1])))
 
 
 if __name__ == "__main__":
-    main()
+    main(Proxy)

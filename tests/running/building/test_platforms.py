@@ -8,10 +8,10 @@ import pytest
 from harness.cli import doctor
 from harness.environments.preload import control
 from harness.errors import USE_LINUX, UsageError
-from harness.nemesis import partition
+from harness.plugins.applications.background.options import spec_from_options
+from harness.plugins.applications.faults import partition
 from harness.plugins.applications.proxy.hanging import can_hang
 from harness.running.building.assembly import assemble
-from harness.testing.options import spec_from_options
 
 SQLITE = Path(__file__).parents[3] / "examples/sqlite/sqlite.toml"
 HOSTS = "a.invalid,b.invalid,c.invalid"

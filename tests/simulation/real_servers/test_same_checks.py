@@ -14,7 +14,7 @@ from harness.cli.list_ import find_deployments
 from harness.errors import UsageError
 from harness.history.record import Plan
 from harness.nemesis import catalogue
-from harness.nemesis.availability import needs_application
+from harness.plugins.applications.faults.requirement import needs_application
 from harness.registry import names
 from harness.results import Run
 from harness.running.building.assembly import assemble

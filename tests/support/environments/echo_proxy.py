@@ -34,12 +34,16 @@ class EchoServer:
 ProxyScenario = Callable[[ProxyControl, int, EchoServer], Awaitable[None]]
 
 
-def with_proxy(tmp_path: Path, test: ProxyScenario) -> None:
-    """Run `test(proxy, port, echo)`, where `port` leads through the proxy to an echo server."""
+def with_proxy(tmp_path: Path, test: ProxyScenario, module: str | None = None) -> None:
+    """Run `test(proxy, port, echo)`, where `port` leads through the proxy to an echo server.
+
+    `module` replaces the proxy's default `ProxyControl.module`.
+    """
 
     async def main() -> None:
         echo, proxy = EchoServer(), ProxyControl(tmp_path / "proxy.log", 0)
         server = await asyncio.start_server(echo.serve, LOOPBACK, 0)
+        proxy.module = module or proxy.module
         await proxy.open()
         try:
             port = await proxy.send_command(

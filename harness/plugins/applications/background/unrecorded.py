@@ -10,6 +10,7 @@ from harness.environments.real import RealTimeEnvironment
 from harness.errors import UsageError
 from harness.history.event_types.observations import OPERATIONS, BlindSpot
 from harness.inputs.addresses import format_server_addresses
+from harness.plugins.applications.proxy.gateway import admitted_gateway
 from harness.plugins.applications.running.endpoint import poll_primaries, update_endpoint
 from harness.running.context import RunContext
 from harness.running.execution.record import start_history_clock
@@ -25,7 +26,7 @@ async def configure_proxy(run: RunContext) -> None:
     if not run.target.protocol and isinstance(run.env, RealTimeEnvironment):
         if run.env.trusted is not None:
             raise UsageError("--tls is available only for the Redis protocol; remove it")
-        run.env.forward_unchanged()
+        admitted_gateway(run.env).forward_unchanged()
 
 
 def variables(run: RunContext) -> dict[str, str]:

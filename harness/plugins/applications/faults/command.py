@@ -11,17 +11,18 @@ from msgspec import Meta
 from harness.db import Database
 from harness.errors import UsageError
 from harness.nemesis import victims
-from harness.nemesis.availability import APPLICATIONS
 from harness.nemesis.definition import Definition, Injection, Parameter, integer
 from harness.nemesis.protocol import Arguments, DrawContext, Effect, Layer, Traits
 from harness.nemesis.system import System
 from harness.plugins.applications.faults.proxy_commands import send_command_table
+from harness.plugins.applications.faults.requirement import APPLICATIONS, EXAMPLE_OPTIONS
 from harness.plugins.applications.proxy.faults import (
     CommandRule,
     ProxiesApplications,
     add_rule,
     remove_rule,
 )
+from harness.plugins.applications.proxy.gateway import admitted_gateway
 from harness.registry import did_you_mean
 from harness.wording.sentences import FaultSentence, format_duration_ms
 
@@ -55,6 +56,7 @@ class CommandFault(Definition):
     traits = Traits(layer=Layer.LINKS, disturbs=frozenset({"links"}), in_all=False)
     tags = frozenset({"lasting", "forges-replies"})
     requires = (APPLICATIONS,)
+    example_options = EXAMPLE_OPTIONS
     parameters = {
         "action": Parameter(
             Action, "`delay`, `drop-request`, `drop-reply` (after execution) or `error`"
@@ -141,7 +143,7 @@ class CommandFault(Definition):
         did = {**arguments, **defaults.get(arguments["action"], {}), **arguments}
         if "victim" in did:
             did["node"] = victims.resolve(did.pop("victim"), system)
-        if not system.env.proxy.has_server_commands:
+        if not admitted_gateway(system.env).has_server_commands:
             running = [n for n in system.env.nodes if n not in system.down | system.paused]
             await send_command_table(system.target, running)
         rule = await add_rule(system.env.proxy, _rule_of(did))

@@ -12,17 +12,16 @@ from typing import Any
 
 from harness.db import Database
 from harness.environments.protocol import CanMoveEndpoint, Environment
-from harness.nemesis.availability import (
-    APPLICATIONS,
-    Requirement,
-    environment_can,
-    is_only_listed,
-    min_nodes,
-)
+from harness.nemesis.availability import Requirement, environment_can, min_nodes
 from harness.nemesis.definition import Definition, Injection, Parameter
 from harness.nemesis.protocol import Arguments, Effect, NoPrimary, Skipped
 from harness.nemesis.role import NEW_PRIMARY, PromoteReplica
 from harness.nemesis.system import System
+from harness.plugins.applications.faults.requirement import (
+    APPLICATIONS,
+    EXAMPLE_OPTIONS,
+    is_only_listed,
+)
 from harness.plugins.applications.running.endpoint_kind import has_endpoint
 from harness.redis.faults.admin_commands import ServerFailover
 from harness.wording.sentences import FaultSentence
@@ -62,6 +61,7 @@ class EndpointMove(Definition):
         ),
         APPLICATIONS,
     )
+    example_options = EXAMPLE_OPTIONS
     parameters = {
         "to": NEW_PRIMARY,
         "planned": Parameter(

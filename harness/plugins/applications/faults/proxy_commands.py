@@ -3,14 +3,14 @@
 import asyncio
 import contextlib
 from collections.abc import Sequence
-from typing import Final
+from typing import Final, NamedTuple
 
 import redis.exceptions as rx
 from msgspec import structs
 
 from harness.db import Database
-from harness.environments.fault_proxy.control import CommandRow
 from harness.plugins.applications.proxy.faults import ProxiesApplications
+from harness.plugins.applications.proxy.gateway import admitted_gateway
 from harness.redis.client import ConnectFailed
 from harness.redis.client.connection import configured_for
 from harness.redis.command_table import COMMANDS, SCRIPTS, CommandFacts, CommandTable, KeySpec
@@ -25,6 +25,15 @@ CONNECTION_COMMANDS: Final = frozenset(
      "PING", "PSYNC", "QUIT", "READONLY", "READWRITE", "REPLCONF", "RESET", "ROLE", "SELECT",
      "SENTINEL", "SYNC", "UNWATCH"}
 )  # fmt: skip
+
+
+class CommandRow(NamedTuple):
+    """A command or subcommand in the proxy's table; see `command_table.hpp`."""
+
+    name: str
+    category: str
+    key_specs: list[dict[str, int | str]]
+    is_ordinary: bool
 
 
 async def send_command_table(
@@ -53,7 +62,7 @@ async def send_command_table(
     table = COMMANDS.with_reply(reply)
     if isinstance(env, ProxiesApplications):
         await env.proxy.send_command("set_commands", rows=rows_of(table))
-        env.proxy.has_server_commands = reply is not None
+        admitted_gateway(env).has_server_commands = reply is not None
         if probe:
             request = pack(probe).decode()
             await env.proxy.send_command(

@@ -1,12 +1,10 @@
-"""Splits an application's processes together with the servers, and describes such a split."""
+"""Finds the two sides of a partition between servers, and describes an application on them."""
 
 from collections.abc import Mapping, Sequence
 from typing import Any
 
 from harness.environments.protocol import Grudge
 from harness.nemesis import grudges
-from harness.nemesis.system import System
-from harness.plugins.applications.proxy.faults import ProxiesApplications
 from harness.wording.sentences import join_with_and
 
 
@@ -22,30 +20,6 @@ def server_sides(grudge: Grudge, nodes: Sequence[str]) -> list[list[str]] | None
     if not all(counts) or sum(counts) < len(nodes):
         return None
     return [group for _, _, group in sorted(zip(counts, map(len, groups), groups, strict=True))]
-
-
-async def split_application(
-    system: System[Any, Any], partition: int, grudge: Grudge
-) -> dict[str, Any]:
-    """Split the application if a grudge splits the servers. Return the details for the history.
-
-    These are `sides`, or `unsplit` with the reason why the application could not be split.
-    """
-    env = system.env
-    if not (isinstance(env, ProxiesApplications) and env.admits):
-        return {}
-    # A grudge that names the application's host has already placed the whole application.
-    is_placed = not grudges.names_in(grudge).isdisjoint(env.client_hosts)
-    if is_placed or (servers := server_sides(grudge, env.nodes)) is None:
-        return {}
-    found = await env.proxy.send_command("split", partition=partition, servers=servers)
-    return {} if found is None else {"unsplit" if isinstance(found, str) else "sides": found}
-
-
-async def rejoin_application(system: System[Any, Any], partition: int) -> None:
-    """Undo `split_application`, if it did anything."""
-    if isinstance(system.env, ProxiesApplications) and system.env.admits:
-        await system.env.proxy.send_command("rejoin", partition=partition)
 
 
 def describe_sides(sides: Sequence[Mapping[str, Any]]) -> str:

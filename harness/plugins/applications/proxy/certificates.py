@@ -18,8 +18,8 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
-from harness.environments.fault_proxy import BUNDLE, CA
 from harness.inputs.files import read_bounded
+from harness.plugins.applications.proxy import BUNDLE, CA
 from harness.plugins.applications.proxy.private_hosts import HOST_NAME
 
 VALIDITY: Final = datetime.timedelta(days=30)

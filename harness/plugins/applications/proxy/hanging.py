@@ -11,18 +11,19 @@ import socket
 import sys
 import time
 from collections import Counter
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import cache
 from typing import Final
 
-from harness.environments.fault_proxy import HANGING
-from harness.environments.fault_proxy.links import Port, dropped_packets, set_dropping
 from harness.environments.ports import LOOPBACK
-from harness.environments.tcp_sockets import connecting_sockets
+from harness.environments.tcp_sockets import TcpSocket, sockets_in
 from harness.native._core import Traffic
+from harness.plugins.applications.proxy import HANGING
+from harness.plugins.applications.proxy.links import ApplicationPort, dropped_packets, set_dropping
 
 POLL_S: Final = 0.1
 PROBE_S: Final = 0.02  # ample for a packet on the loopback interface
+SYN_SENT: Final = 2  # from <netinet/tcp.h>
 
 
 class HangingConnects:
@@ -32,7 +33,9 @@ class HangingConnects:
         ports: Returns the applications' ports, each with the process that it currently leads to.
     """
 
-    def __init__(self, traffic: Traffic, ports: Callable[[], Iterable[tuple[str, Port]]]) -> None:
+    def __init__(
+        self, traffic: Traffic, ports: Callable[[], Iterable[tuple[str, ApplicationPort]]]
+    ) -> None:
         self._traffic, self._ports = traffic, ports
         self._partitions: dict[int, Sequence[str]] = {}  # the isolated processes
         self._dropped: Counter[int] = Counter()  # SYN packets, by partition
@@ -66,7 +69,7 @@ class HangingConnects:
             sockets = None
         for process, port in self._ports():
             partitions = [n for n, isolated in self._partitions.items() if process in isolated]
-            if (sockets is None or port.has_remote_clients) and (partitions or before):
+            if (sockets is None or port.refusals.remote) and (partitions or before):
                 self._traffic.record_unobserved(process)
             dropped = port.drop_attempts(bool(partitions))
             self._dropped.update(dict.fromkeys(partitions, dropped))
@@ -80,6 +83,11 @@ class HangingConnects:
             if waiting or dropped:
                 waited_ns = now - min(waiting.values(), default=now)
                 self._traffic.record_refused(f"{process}{HANGING}{waited_ns}", 1)
+
+
+def connecting_sockets() -> Iterator[TcpSocket]:
+    """Yield the TCP sockets that are waiting for the reply to a SYN. Raises OSError."""
+    return sockets_in(1 << SYN_SENT)
 
 
 @cache

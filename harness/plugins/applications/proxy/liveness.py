@@ -1,4 +1,4 @@
-"""Closes the proxy's ports while the server behind them is down.
+"""Closes the applications' ports while the server behind them does not listen.
 
 The harness reports kills and starts, but a server can also crash, and it listens only some time
 after its start. An open port would accept and then reset connections, which client libraries treat
@@ -10,12 +10,14 @@ from collections.abc import Awaitable, Callable, Iterable
 from typing import Final
 
 from harness.environments.fault_proxy.links import Port
+from harness.environments.fault_proxy.liveness import Liveness
+from harness.plugins.applications.proxy.links import has_applications
 
 POLL_S: Final = 0.02
 
 
-class Liveness:
-    """Decides which ports accept connections.
+class ListenerLiveness(Liveness):
+    """Also refuses applications while a server that was not killed refuses connections.
 
     Args:
         ports: Returns all ports, each with the process that it currently leads to.
@@ -27,20 +29,18 @@ class Liveness:
         ports: Callable[[], Iterable[tuple[str, Port]]],
         refuses: Callable[[str], Awaitable[bool]],
     ) -> None:
-        self._ports, self._refuses = ports, refuses
-        self._killed: set[str] = set()
+        super().__init__(ports)
+        self._refuses = refuses
         self._not_listening: set[str] = set()
-        self._updating = asyncio.Lock()
         self._polling: asyncio.Task[None] | None = None
 
     async def killed(self, process: str) -> None:
-        self._killed.add(process)
         self._not_listening.discard(process)
-        await self.update_ports()
+        await super().killed(process)
 
     async def started(self, process: str) -> None:
         was_killed = process in self._killed
-        is_used = any(port.has_applications for sink, port in self._ports() if sink == process)
+        is_used = any(has_applications(port) for sink, port in self._ports() if sink == process)
         is_starting = was_killed and is_used and await self._refuses(process)
         self._killed.discard(process)
         await (self.refused(process) if is_starting else self.update_ports())
@@ -65,8 +65,6 @@ class Liveness:
             await asyncio.sleep(POLL_S)
             await self.reopen()
 
-    async def update_ports(self) -> None:
-        async with self._updating:
-            for process, port in list(self._ports()):
-                is_waiting = process in self._not_listening and port.has_applications
-                await (port.close() if is_waiting or process in self._killed else port.open())
+    def _must_refuse(self, process: str, port: Port) -> bool:
+        is_waiting = process in self._not_listening and has_applications(port)
+        return is_waiting or super()._must_refuse(process, port)

@@ -13,9 +13,10 @@ from pathlib import Path
 from socket import socket
 from typing import TYPE_CHECKING, Any, Final
 
-from harness.environments.fault_proxy.links import AcceptHandler, Link, Pair, Port, resolve_host
+from harness.environments.fault_proxy.links import AcceptHandler, Pair, resolve_address
 from harness.environments.ports import LOOPBACK
 from harness.native._core import Traffic
+from harness.plugins.applications.proxy.links import ApplicationLink, ApplicationPort
 from harness.plugins.applications.proxy.private_hosts import point_name
 from harness.plugins.applications.proxy.refusals import RefusalRecorder
 from harness.plugins.applications.proxy.tls import TlsTerminator
@@ -44,7 +45,7 @@ class ApplicationPorts:
     def __init__(
         self,
         traffic: Traffic,
-        links: Mapping[Pair, Link],
+        links: Mapping[Pair, ApplicationLink],
         port: Callable[[str, AcceptHandler], Awaitable[int]],
         on_moved: Callable[[], Awaitable[None]] | None = None,
     ) -> None:
@@ -58,11 +59,11 @@ class ApplicationPorts:
         self._public: dict[str, tuple[int, list[tuple[list[str], int]]]] = {}
         self.secured: TlsTerminator | None = None  # set if applications must use TLS
         # the proxy port that always forwards to the current primary
-        self._primary_port: Port | None = None
+        self._primary_port: ApplicationPort | None = None
         self._primary_refusals = RefusalRecorder(traffic, "", endpoint=True)
         self._primary: Pair | None = None  # the link to the current primary
         # If the endpoint is a host name: the port of each process that the name has led to.
-        self._named_ports: dict[str, Port] = {}
+        self._named_ports: dict[str, ApplicationPort] = {}
         self._recording_path: str | None = None  # the recording to delete if the harness is killed
         self._large_request_fd = -1
 
@@ -141,7 +142,7 @@ class ApplicationPorts:
             self._primary_port = await self._named_port(source, sink)
             point_name(Path(hosts), self._primary_port.host)
         elif self._primary_port is None:
-            self._primary_port = Port(self._accept_for_primary, self._primary_refusals)
+            self._primary_port = ApplicationPort(self._accept_for_primary, self._primary_refusals)
             await self._primary_port.open()
         self._primary_refusals.lead_to(sink)
         if self._on_moved is not None:
@@ -150,18 +151,18 @@ class ApplicationPorts:
             self._traffic.reset_all(self._links[former].there.number)
         return self._primary_port.number
 
-    async def _named_port(self, source: str, sink: str) -> Port:
+    async def _named_port(self, source: str, sink: str) -> ApplicationPort:
         """Return the endpoint's port on a loopback address that always leads to `sink`."""
         if sink not in self._named_ports:
             host = str(IPv4Address(LOOPBACK) + len(self._named_ports))
             number = 0 if self._primary_port is None else self._primary_port.number
             refusals = RefusalRecorder(self._traffic, sink, endpoint=True)
-            port = Port(partial(self._accept, (source, sink)), refusals, (host, number))
+            port = ApplicationPort(partial(self._accept, (source, sink)), refusals, (host, number))
             await port.open()
             self._named_ports[sink] = port
         return self._named_ports[sink]
 
-    def endpoint_ports(self) -> Mapping[str, Port]:
+    def endpoint_ports(self) -> Mapping[str, ApplicationPort]:
         """Return the ports of the endpoint, by the process that each leads to."""
         if self._named_ports or self._primary is None or self._primary_port is None:
             return self._named_ports
@@ -172,7 +173,7 @@ class ApplicationPorts:
         await self._accept(self._primary, sock)
 
     async def _accept(self, pair: Pair, sock: socket) -> None:
-        await self._links[pair].accept(sock, recorded_as=pair[1], secured=self.secured)
+        await self._links[pair].accept_application(sock, pair[1], self.secured)
 
     async def do_secure(self, folder: str, servers: Mapping[str, Any] | None) -> None:
         """Require TLS from applications.
@@ -236,6 +237,15 @@ class ApplicationPorts:
                 f"or {MAX_RECORDED_BYTES >> 30} GiB"
             )
         return os.strerror(code) if code else None
+
+
+async def resolve_host(host: str) -> list[str]:
+    """Return the IP addresses of a host; none if its name does not resolve."""
+    try:
+        resolved = await resolve_address((host, 0))
+    except OSError:
+        return []
+    return [address[0] for *_, address in resolved]
 
 
 def _rewrite_reply(rewriters: Sequence[Rewriter], process: str, reply: bytes) -> bytes:

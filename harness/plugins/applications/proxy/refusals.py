@@ -21,18 +21,15 @@ from collections.abc import Callable, Sequence
 from ipaddress import IPv4Address
 from typing import Final
 
-from harness.environments.fault_proxy import REOPENED
 from harness.environments.ports import LOOPBACK
-from harness.environments.tcp_sockets import (
-    DESTINATION_OFFSET,
-    DESTINATION_PORT_OFFSET,
-    DESTROYED_TCP_SOCKETS,
-    SOCK_DIAG,
-    never_connected,
-)
+from harness.environments.tcp_sockets import SOCK_DIAG, byte_counts
 from harness.native._core import Traffic
+from harness.plugins.applications.proxy import REOPENED
 
 SO_ATTACH_FILTER: Final = 26
+# From <linux/sock_diag.h> and <linux/inet_diag.h>.
+DESTROYED_TCP_SOCKETS: Final = 1  # a multicast group
+DESTINATION_PORT_OFFSET, DESTINATION_OFFSET = 22, 40  # in a message
 # Instructions of classic BPF, from <linux/filter.h>. X holds the size of the IP header.
 LOAD_X, LOAD_WORD, LOAD_HALF, JUMP_IF_EQUAL, RETURN = 0xB1, 0x20, 0x28, 0x15, 0x06
 LOAD_WORD_AFTER_X, LOAD_HALF_AFTER_X, LOAD_BYTE_AFTER_X = 0x40, 0x48, 0x50
@@ -144,6 +141,12 @@ def _observe_sockets(port: int, host: str = LOOPBACK) -> socket.socket | None:
         ],
         (0, DESTROYED_TCP_SOCKETS),
     )
+
+
+def never_connected(message: bytes) -> bool:
+    """Return whether a message is about a client whose SYN was not acknowledged."""
+    sent, _ = byte_counts(message) or (None, None)
+    return sent == 0
 
 
 def _filtered_socket(

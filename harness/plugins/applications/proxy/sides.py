@@ -15,7 +15,12 @@ from pathlib import Path
 from socket import socket
 from typing import Final, TypedDict
 
-from harness.environments.fault_proxy.callers import PROC, find_descriptor, socket_link
+from harness.environments.fault_proxy.callers import (
+    PROC,
+    find_descriptor,
+    link_target,
+    socket_inode,
+)
 from harness.environments.process_tree import status
 
 MAX_LISTED_PROCESSES: Final = 3  # on each side, so that a split fits into a line of the history
@@ -90,7 +95,7 @@ class Sides:
             return None
         # A process that connects for each request usually gets the same descriptor again.
         for known in self._connected.values():
-            if find_descriptor(known.pid, link, [known.descriptor]):
+            if link_target(f"{PROC}/{known.pid}/fd/{known.descriptor}") == link:
                 return known
         for pid in self._candidates():
             if descriptor := find_descriptor(pid, link):
@@ -211,6 +216,15 @@ class Sides:
         servers = sorted({each for sides in self._splits.values() for s in sides for each in s})
         processes = *self._connected.values(), *self._exited
         self._on_change([(p.pid, s) for p in processes for s in servers if self.separates(p, s)])
+
+
+def socket_link(accepted: socket) -> str:
+    """Return how /proc names the other end of a connection; "" if no local process has it."""
+    try:
+        inode = socket_inode(accepted.getpeername(), accepted.getsockname())
+    except OSError:  # the connection was reset, or this system has no /proc
+        return ""
+    return f"socket:[{inode}]" if inode else ""
 
 
 def _program(pid: int, command: bytes) -> str:

@@ -19,6 +19,8 @@ import msgspec
 from harness.errors import HistoryError
 from harness.inputs.known_secrets import redactors
 
+TRAFFIC: Final = "traffic.bin"  # the name of the file in the run's folder
+
 # The kinds of frames. Each comment describes the frame's data.
 OPENED: Final = 1  # the name of the node that the connection leads to
 REQUEST: Final = 2  # a complete raw command, timed at the arrival of its last byte
@@ -30,7 +32,7 @@ PORT: Final = 7  # the connection's source port as the server sees it, in decima
 # The next two kinds belong to no connection, and have the connection number `NO_CONNECTION`.
 REFUSED: Final = 8  # the name of the node to which a connection attempt was refused or blocked
 # The name of a node that refuses connections, whose attempts may be missing until the name recurs
-# with the suffix `fault_proxy.REOPENED`.
+# with the suffix `proxy.REOPENED`.
 UNOBSERVED: Final = 9
 UNREACHED: Final = 10  # no data; the connection ends without having reached the server
 # The action of a `command` fault. `INJECTED_ERROR` precedes the reply that the proxy made up.

@@ -8,10 +8,10 @@ from typing import Final
 from urllib.parse import quote
 
 from harness.db import Database, MovesSlots
-from harness.environments.fault_proxy import BUNDLE, CA
 from harness.environments.protocol import PRIMARY, ServesApplications
 from harness.errors import UsageError
 from harness.host import Address
+from harness.plugins.applications.proxy import BUNDLE, CA
 from harness.plugins.applications.running.endpoint import leads_to
 from harness.redis.client import Credentials
 from harness.redis.database import RedisDatabase
@@ -66,7 +66,8 @@ def variables(
         UsageError: A placeholder is invalid.
     """
     # A target with restricted users has separate logins for applications and for the harness.
-    credentials = target.application_login or target.options.credentials
+    # A target may have a login for applications that differs from that of the harness.
+    credentials = getattr(target, "application_login", None) or target.options.credentials
     credentials = replace(credentials, password=credentials.current_password)
     topology = target.topology()
     nodes = [node for shard in topology.shards for node in shard.nodes]

@@ -193,7 +193,7 @@ def test_up_names_the_results_of_a_database_that_stopped_without_down(
     ("part", "why"),
     [
         (DAEMON, "its process was killed"),
-        ("harness.environments.fault_proxy.server", "the fault proxy exited unexpectedly"),
+        ("harness.plugins.applications.proxy.server", "the fault proxy exited unexpectedly"),
         soak("harness.environments.guard", "the guard exited unexpectedly"),
     ],
 )

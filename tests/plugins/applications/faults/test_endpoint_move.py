@@ -72,7 +72,7 @@ def test_memorydb_endpoint_follows_one_shard_without_resets(
     for primary in ("n1", "n3"):
         topology.primaries = [primary]
         asyncio.run(update_endpoint(env, target))
-    calls = [(call.args[1], call.kwargs["reset"]) for call in proxy.follow.call_args_list]
+    calls = [(c.kwargs["sink"], c.kwargs["reset"]) for c in proxy.send_command.call_args_list]
     assert calls == [(node, False) for node in followed]
 
 

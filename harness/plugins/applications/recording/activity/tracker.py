@@ -5,7 +5,6 @@ from collections.abc import Iterator, Mapping, Sequence
 from functools import partial
 from typing import Final
 
-from harness.environments.fault_proxy import HANGING, REOPENED
 from harness.history.event_types.observations import (
     ACCESS,
     CLIENT_ACTIVITY,
@@ -21,6 +20,7 @@ from harness.plugins.applications.history.client_activity import (
     CommandActivity,
     Span,
 )
+from harness.plugins.applications.proxy import HANGING, REOPENED
 from harness.plugins.applications.recording.activity.blind_intervals import BlindIntervals
 from harness.plugins.applications.recording.activity.errors import (
     Source,
@@ -91,7 +91,7 @@ class ActivityTracker:
         return Source(number, node, self._shards.get(node, ""), time)
 
     def refused(self, mark: str, time: int) -> None:
-        """Record a connection attempt that failed or is waiting; see `fault_proxy.HANGING`."""
+        """Record a connection attempt that failed or is waiting; see `proxy.HANGING`."""
         node, hangs, waited_ns = mark.partition(HANGING)
         code, began = (CONNECTING, time - int(waited_ns)) if hangs else (REFUSED, time)
         self.until = max(self.until, time)

@@ -2,8 +2,8 @@
 
 import pytest
 
-from harness.environments.fault_proxy import HANGING
 from harness.history.schema.reasons import Reason
+from harness.plugins.applications.proxy import HANGING
 from harness.spec import Spec
 from tests.plugins.applications.checking.symptoms.scenario import (
     READONLY,

@@ -4,7 +4,7 @@ import hashlib
 
 import pytest
 
-from harness.environments.fault_proxy import REOPENED
+from harness.plugins.applications.proxy import REOPENED
 from harness.plugins.applications.recording import frames
 from harness.plugins.applications.recording.activity import errors
 from tests.plugins.applications.checking.symptoms.scenario import (
