@@ -4,7 +4,6 @@ If the release with a fix is unknown, a range ends at a later release, which may
 """
 
 import re
-from collections import Counter
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from functools import partial
@@ -702,22 +701,3 @@ EXPIRED_FIELD_MISSES_WATCHERS: Final = KnownBug(
 )
 
 KNOWN_BUGS: Final = tuple(row for row in globals().values() if isinstance(row, KnownBug))
-
-
-class Excuses:
-    """Counts the violations that the known bugs of a server, such as `Redis 7.0.15`, explain."""
-
-    def __init__(self, server: str) -> None:
-        self._server = Version.parse(server)
-        self.counts: Counter[str] = Counter()
-
-    def apply(self, bug: KnownBug | None) -> bool:
-        """Return whether the server has a bug, and if so count one excused violation."""
-        if bug is None or not bug.excuses(self._server):
-            return False
-        self.counts[bug.label] += 1
-        return True
-
-    def describe(self) -> str:
-        """Return a clause for a verdict that names the excused bugs, if any."""
-        return f", apart from known bugs: {', '.join(self.counts)}" if self.counts else ""

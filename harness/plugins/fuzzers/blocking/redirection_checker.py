@@ -10,6 +10,7 @@ from harness.account.faults import Faults
 from harness.checkers.findings import Findings
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.recorded import Recorded
+from harness.plugins.fuzzers.blocking.excuses import Excuses
 from harness.plugins.fuzzers.blocking.records import (
     KEYS,
     POLL_S,
@@ -26,7 +27,6 @@ from harness.redis.known_bugs import (
     CHANNEL_ROUTED_AS_KEY,
     MOVED_REPLICA_KEEPS_SUBSCRIBERS,
     RESYNC_MISSES_WATCHERS,
-    Excuses,
 )
 from harness.wording.sentences import format_count
 

@@ -18,6 +18,7 @@ from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.faults import FaultFacts, Tag
 from harness.history.operations import Pair
 from harness.history.recorded import Recorded
+from harness.plugins.fuzzers.blocking.excuses import Excuses
 from harness.plugins.fuzzers.blocking.records import (
     GROUP,
     LONG_COMMAND,
@@ -52,7 +53,6 @@ from harness.redis.known_bugs import (
     WAKEUP_RESTARTS_TIMEOUT,
     WOKEN_BY_DELETED_ENTRY,
     XGROUP_MISSES_WATCHERS,
-    Excuses,
     KnownBug,
 )
 from harness.violations import TYPES

@@ -5,6 +5,7 @@ from typing import Any
 
 import pytest
 
+from harness.plugins.fuzzers.blocking.excuses import Excuses
 from harness.plugins.fuzzers.blocking.generator import Features, ScenarioGenerator
 from harness.plugins.fuzzers.blocking.records import (
     NO_REPLY,
@@ -27,7 +28,7 @@ from harness.plugins.fuzzers.blocking.redirection_checker import (
     migration_violations,
 )
 from harness.plugins.fuzzers.blocking.wakeup_checker import WakeupRules, wait_problem
-from harness.redis.known_bugs import WAKEUP_RESTARTS_TIMEOUT, Excuses
+from harness.redis.known_bugs import WAKEUP_RESTARTS_TIMEOUT
 from tests.support.redis_plugin.waiters import ABORTED, EXECUTED, LIST, POP, WATCH
 
 SERVED, BLOCKED = WaiterResult([["@a", "e"]]), WaiterResult([None], released=True)
