@@ -11,8 +11,8 @@ from msgspec.structs import replace
 
 from harness.history.results import Results, Verdict
 from harness.plugins.applications.report.account import accounts, lost_writes
+from harness.plugins.applications.report.guide import read_section
 from harness.report.data import ClaimRow, Document, OwnSections, claim_row
-from harness.report.guide import read_section
 from harness.report.template import render_fragment
 from harness.violations.checks import is_also_of_library
 
