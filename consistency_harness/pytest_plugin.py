@@ -29,7 +29,7 @@ from typing import TYPE_CHECKING, Any, NoReturn
 import pytest
 
 if TYPE_CHECKING:
-    from harness.plugins.applications.background.database import Database
+    from harness.testing.database import Database
     from harness.testing.warm_process import WarmProcess
 
 MARKER = "harness"
@@ -423,8 +423,7 @@ def _running_database(fixture: str, options: Mapping[str, Any], folder: Path) ->
         pytest.fail(f"{fixture}: {search_path.name_conflict_advice('harness')}", pytrace=False)
     try:
         from harness.errors import HarnessError
-        from harness.plugins.applications.background.database import Database
-        from harness.testing.options import spec_from_options
+        from harness.testing.database import Database, spec_from_options
     except ImportError as e:
         why = search_path.name_conflict_advice(e.name or "harness") or e
         raise pytest.fail.Exception(f"{fixture}: {why}", pytrace=False) from None

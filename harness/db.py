@@ -287,7 +287,6 @@ class Database:
         bug_catalogue: The documented bugs of the servers; see `campaigns.clues.BugCatalogue`.
         missing_commands: The commands that --without excludes, and those that the server was found
             to lack or to deny. A run probes the server after `start`.
-        application_login: The login of applications, if it differs from that of the harness.
         leaders_error: Why the latest call of `leaders` failed, as a message suffix, or "".
         removed_members: The nodes that the fault `membership` has removed, and that are not ready
             again yet (see `Reconfigurable`), and damaged nodes that stay down. The harness sets it.
@@ -312,7 +311,6 @@ class Database:
     hunting_for: Any = None
     bug_catalogue: Any = None
     missing_commands: frozenset[str] = frozenset()
-    application_login: Credentials | None = None
     leaders_error: str = ""
     removed_members: frozenset[str] = frozenset()
     before_replication: Callable[[int | None], Awaitable[None]] | None = None

@@ -3,8 +3,8 @@
 import pytest
 
 from harness.errors import UsageError
+from harness.plugins.applications.background.options import spec_from_options
 from harness.spec import FLAGS, Spec
-from harness.testing.options import spec_from_options
 
 
 @pytest.mark.parametrize(

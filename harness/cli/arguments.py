@@ -8,6 +8,7 @@ from typing import NamedTuple
 import click
 
 from harness.cli.parameters import Command
+from harness.registry import load, names
 
 
 class Argument(NamedTuple):
@@ -74,5 +75,10 @@ def options_of(command: str) -> dict[str, click.Option]:
 
 def load_command(name: str) -> Command:
     """Load a command by name. The commands import this module, so it cannot import them."""
-    command: Command = importlib.import_module(f"harness.cli.{name}").command
+    is_registered = name in names("harness.commands")
+    command: Command = (
+        load("harness.commands", name)
+        if is_registered
+        else importlib.import_module(f"harness.cli.{name}").command
+    )
     return command

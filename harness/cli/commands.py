@@ -5,6 +5,7 @@ import itertools
 import os
 import sys
 from collections.abc import Callable, Mapping
+from importlib.util import find_spec
 from typing import Any
 
 import click
@@ -53,6 +54,11 @@ GROUPS: Mapping[str, str] = {
     "Results": "shrink replay report compare serve export",
     "Batches and benchmarks": "matrix selftest bench",
 }
+# The package without which a command does not exist. The entry points would show that too, but
+# reading them would slow down the help.
+PACKAGES: Mapping[str, str] = dict.fromkeys(
+    GROUPS["Background database"].split(), "harness.plugins.applications"
+)
 # The options whose value may be a URL with a password.
 URL_OPTIONS = ("--nodes", "--scheduler", "--password", "--sentinel-password")
 
@@ -66,6 +72,10 @@ def _refuse_misplaced_urls(args: list[str]) -> None:
 
             is_flag = flag.startswith("--") and flag != "--" and "=" not in flag
             refuse_misplaced_url(f"the argument after {flag}" if is_flag else "an argument", value)
+
+
+def _exists(name: str) -> bool:
+    return name in COMMANDS and (name not in PACKAGES or find_spec(PACKAGES[name]) is not None)
 
 
 def _import_command(name: str) -> Any:
@@ -82,18 +92,18 @@ class LazyCommandGroup(GroupedHelp, click.Group):
     """A click group that imports a command when it is called, but not when it is listed in help."""
 
     def list_commands(self, ctx: click.Context) -> list[str]:
-        return list(COMMANDS)
+        return list(filter(_exists, COMMANDS))
 
     def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
-        command: click.Command | None = _import_command(cmd_name) if cmd_name in COMMANDS else None
+        command: click.Command | None = _import_command(cmd_name) if _exists(cmd_name) else None
         return command
 
     def resolve_command(
         self, ctx: click.Context, args: list[str]
     ) -> tuple[str | None, click.Command | None, list[str]]:
-        unknown = args and args[0] not in COMMANDS and not args[0].startswith("-")
+        unknown = args and not _exists(args[0]) and not args[0].startswith("-")
         if unknown and not ctx.resilient_parsing:  # shell completion must print no errors
-            near = nearest_names(args[0], COMMANDS, "command")
+            near = nearest_names(args[0], self.list_commands(ctx), "command")
             hint = f" (did you mean {near[0]!r}?)" if near else ""
             ctx.fail(f"no such command {args[0]!r}{hint}")
         return super().resolve_command(ctx, args)
@@ -103,13 +113,14 @@ class LazyCommandGroup(GroupedHelp, click.Group):
 
     def sections(self, ctx: click.Context, *, short: bool) -> dict[str, list[Row]]:
         commands = {
-            title: [(name, COMMANDS[name][1]) for name in names.split()]
+            title: rows
             for title, names in GROUPS.items()
+            if (rows := [(name, COMMANDS[name][1]) for name in names.split() if _exists(name)])
         }
         if not short:
             return commands | super().sections(ctx, short=False)
-        common, *others = GROUPS
-        rows = [(title, ", ".join(GROUPS[title].split())) for title in others]
+        common, *others = commands
+        rows = [(title, ", ".join(name for name, _ in commands[title])) for title in others]
         # `help` shares a row with its option, so that the summary fits on one screen.
         rows.append(("--help or help", "Describe all commands and the exit codes."))
         return {common: [row for row in commands[common] if row[0] != "help"], "More": rows}

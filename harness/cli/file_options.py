@@ -31,12 +31,14 @@ from harness.cli.file_faults import (
 from harness.cli.file_requests import (
     COMMANDS,
     TABLES,
+    USUAL_RULES,
     VARIANTS,
+    FileRules,
     chosen_variant,
     command_for,
     refuse_dropped_keys,
-    why_harmless,
 )
+from harness.cli.option_sets import option_sets
 from harness.cli.parameters import Command
 from harness.errors import UsageError
 from harness.inputs.description_file import TABLE as DATABASE
@@ -74,29 +76,15 @@ NOT_IN_FILES: Final = ("resume", "file")
 # Keys that no server has as a setting. Others do overlap, such as `timeout` and `port`.
 OFTEN_MISPLACED: Final = (
     *MATRIX_AXES, "time-limit", "seed", "runs", "junit", "nodes", "expect", "env", "rate",
-    "concurrency", "application", *(FLAGS[field] for field in LIMIT_FIELDS), "require-ok",
-    "write-concern", "application-must-pass", "fail-on", "may-lose", "must-keep", "gate", "config",
-    "sentinel-config", "acl-file", "unset",
+    "concurrency", *(FLAGS[field] for field in LIMIT_FIELDS), "require-ok", "write-concern", "gate",
+    "config", "sentinel-config", "acl-file", "unset",
+    *(key for each in option_sets() for key in each.often_misplaced),
 )  # fmt: skip
-APPLICATION_FLAGS: Final = (
-    "--application",
-    "--application-service",
-    "--application-variable",
-    "--dns-ttl",
-    "--may-lose",
-    "--must-keep",
-)
 # For an option on the command line, by parameter name: the settings of a file that it replaces.
 REPLACES: Final = {
-    "application": ("--workload", "--driver"),
-    "application_services": ("--workload", "--driver"),
-    "workload": APPLICATION_FLAGS,
-    "workloads": APPLICATION_FLAGS,
-    "driver": APPLICATION_FLAGS,
     "target": ("--database",),
     "targets": ("--database",),
     "database": ("--target", "--command"),
-    "repeat_s": ("--time-limit",),
     "plan": ("--nemesis",),
     "nemesis": ("--plan",),
     "nemeses": ("--plan",),
@@ -125,6 +113,12 @@ class Setting(NamedTuple):
 
 
 Settings = dict[str, Setting]  # by flag
+
+
+def _replaced_by(parameter: str) -> list[str]:
+    """Return the flags of a file's settings that an option replaces."""
+    tables = (REPLACES, *(each.replaces for each in option_sets()))
+    return [flag for table in tables for flag in table.get(parameter, ())]
 
 
 def override(settings: Settings, overrides: Settings) -> Settings:
@@ -157,7 +151,7 @@ class Variant(NamedTuple):
         """Return the settings of this variant's runs."""
         inherited, options = dict(shared), options_of("run")
         for flag in self.settings:
-            for contradicted in REPLACES.get(str(options[flag].name), ()):
+            for contradicted in _replaced_by(str(options[flag].name)):
                 inherited.pop(contradicted, None)
         for key in self.unset:
             flag, _, name = f"--{key}".partition(".")
@@ -181,6 +175,10 @@ class Variant(NamedTuple):
 class CommandWithTestFile(Command):
     """A command whose first argument is an optional test file. Flags override the file."""
 
+    def __init__(self, *args: Any, rules: FileRules = USUAL_RULES, **kwargs: Any) -> None:
+        super().__init__(*args, **kwargs)
+        self.rules = rules
+
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
         if ctx.resilient_parsing:
             return super().parse_args(ctx, args)
@@ -190,12 +188,12 @@ class CommandWithTestFile(Command):
             remaining = super().parse_args(ctx, list(args))
             self.warn_about_default_file(ctx, args)
             return remaining
-        translator, typed = Translator(file, ctx), self.typed_options(ctx, args)[1]
+        translator, typed = Translator(file, ctx, self.rules), self.typed_options(ctx, args)[1]
         settings = translator.settings
         if (variant := chosen_variant(file, str(self.name), typed)) is not None:
             settings = translator.variant(variant).apply(settings)
         args = translator.translate(settings, args, typed, [])
-        refuse_dropped_keys(file, str(self.name), typed)
+        refuse_dropped_keys(file, str(self.name), typed, self.rules)
         translator.report_ignored()
         return super().parse_args(ctx, args)
 
@@ -260,8 +258,8 @@ def _refuse_name_as_file(name: str, typed: Mapping[str, Any], flags: Mapping[str
 class Translator:
     """Translates a test file into the arguments of one command. Methods raise `UsageError`."""
 
-    def __init__(self, file: TomlFile, ctx: click.Context) -> None:
-        self.file, self._ctx = file, ctx
+    def __init__(self, file: TomlFile, ctx: click.Context, rules: FileRules = USUAL_RULES) -> None:
+        self.file, self._ctx, self._rules = file, ctx, rules
         self._name = str(ctx.command.name)
         self._parameters = read_fault_parameters(file)
         self._ignored: list[list[str]] = []  # the notes of each translation
@@ -324,7 +322,7 @@ class Translator:
         settings = dict(settings)
         self._ignored.append([])
         self._drop_overridden(settings, typed)
-        if self._name != "up":  # there, `harness fault` selects the faults later
+        if self._rules.selects_faults:
             self._select_faults(settings, typed)
         own: list[str] = []
         for_runs: list[str] = []
@@ -333,7 +331,7 @@ class Translator:
                 own += self._arguments(setting, option, typed)
             elif self._name == "matrix" and applies_to_each_run(setting.flag):
                 for_runs += self._arguments(setting, options_of("run")[setting.flag], typed)
-            elif why := why_harmless(self._name, setting.flag.removeprefix("--"), setting.value):
+            elif why := self._rules.why_harmless(setting.flag.removeprefix("--"), setting.value):
                 # `refuse_dropped_keys` reports the other keys.
                 self._ignore(setting.path, f"`harness {self._name}` has no such option, and {why}")
         for previous, argument in itertools.pairwise(["", *args]):
@@ -353,8 +351,8 @@ class Translator:
             shared[DATABASE] = str(self.file.path)  # --database reads the table from this file
         if driver := driver_of(self.file):
             shared["driver"] = driver
-        if self._name == "up" and DATABASE in shared:
-            shared.pop("driver", None)  # the description includes it, for its own steps
+        for key in self._rules.implied_keys(shared):
+            shared.pop(key, None)
         settings = self._read_table((), shared, (self._name, *COMMANDS))
         for name in COMMANDS:
             table = content.get(name, {})
@@ -395,22 +393,16 @@ class Translator:
 
     def _drop_overridden(self, settings: Settings, typed: Mapping[str, Any]) -> None:
         """Remove the settings that contradict an option on the command line, in place."""
-        for name in typed.keys() & REPLACES.keys():
-            for flag in REPLACES[name]:
+        for name in typed:
+            for flag in _replaced_by(name):
                 # `all` does not contradict a plan: it randomizes the simulator's configuration.
                 nemesis = _typed_faults(typed) or getattr(settings.get("--nemesis"), "value", None)
                 if flag not in ("--nemesis", "--plan") or nemesis not in (ALL, [ALL]):
                     settings.pop(flag, None)
-        has_application = "application" in typed or "--application" in settings
-        has_application |= "application_services" in typed or "--application-service" in settings
-        if "--for" in settings and self._name != "hunt" and not has_application:
-            self._ignore(settings.pop("--for").path, "there is no application to repeat")
-        has_client = has_application or "driver" in typed or "--driver" in settings
-        if not has_client and self._name != "up":
-            # Without an application, none can fail. The key is not reported as ignored, because
-            # `harness init` sets it for an application that the user adds later.
-            settings.pop("--application-must-pass", None)
-            settings.pop("--fail-on", None)
+        for each in option_sets():
+            for flag, why in each.unused_settings(self._name, settings, typed).items():
+                if (setting := settings.pop(flag, None)) and why:
+                    self._ignore(setting.path, why)
 
     def _select_faults(self, settings: Settings, typed: Mapping[str, Any]) -> None:
         """Add the faults' parameters to --nemesis, and drop unselected custom faults, in place."""

@@ -4,12 +4,12 @@ The functions expect a file whose keys and tables `Translator` has validated.
 """
 
 import shlex
-from collections.abc import Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from typing import Any, Final, NamedTuple
 
 from harness.cli.arguments import options_of
 from harness.cli.file_faults import FAULTS
-from harness.inputs.description_file import TABLE as DATABASE
+from harness.cli.option_sets import option_sets
 from harness.inputs.toml_file import KeyPath, TomlFile
 from harness.spec import FLAGS
 from harness.violations.checks import LIMIT_FIELDS
@@ -21,8 +21,7 @@ FAULT_KEYS: Final = ("nemesis", "plan")
 # The keys that can fail a run that would pass without them.
 REQUIREMENTS: Final = (
     *(FLAGS[field] for field in LIMIT_FIELDS), "gate", "expect", "consistency", "require-ok",
-    "require-fault", "must-keep", "fail-on", "application-must-pass", "application",
-    "application-service", "dns-ttl", "answers-as",
+    "require-fault", "answers-as", *(key for each in option_sets() for key in each.requirements),
 )  # fmt: skip
 # The only keys that a command skips if it lacks their option, by reason.
 HARMLESS: Final = {
@@ -34,13 +33,6 @@ HARMLESS: Final = {
         "scheduler",
     ),
 }  # fmt: skip
-HARMLESS_FOR_UP: Final = {
-    "your programs are the workload": (
-        "workload", "workload-option", "concurrency", "rate", "client-processes", "timeout",
-        "clients", "value-size", "keys", "time-limit", "overtime", "application-variable",
-    ),
-    "`harness fault` decides when faults begin": ("interval", "hold", "rest", "storm", "seed"),
-}  # fmt: skip
 
 
 class _Key(NamedTuple):
@@ -48,12 +40,34 @@ class _Key(NamedTuple):
     value: Any
 
 
-def why_harmless(command: str, key: str, value: Any) -> str | None:
-    """Return why a command that lacks a key's option may skip the key; None if it must not."""
-    for reason, keys in (HARMLESS | (HARMLESS_FOR_UP if command == "up" else {})).items():
-        if key in keys:
-            return reason
-    return None if _asks(key, value) else "it asks for nothing"
+class FileRules:
+    """How a command treats the keys of a test file that it has no option for.
+
+    Attributes:
+        harmless: The keys that it may skip, by reason.
+        selects_faults: Whether it chooses the faults from the file and its own options.
+    """
+
+    harmless: Mapping[str, Sequence[str]] = HARMLESS
+    selects_faults = True
+
+    def why_harmless(self, key: str, value: Any) -> str | None:
+        """Return why the command may skip a key; None if it must not."""
+        for reason, keys in self.harmless.items():
+            if key in keys:
+                return reason
+        return None if _asks(key, value) else "it asks for nothing"
+
+    def implied_keys(self, keys: Collection[str]) -> Sequence[str]:
+        """Return the keys that the command does not need, because one of `keys` includes them."""
+        return ()
+
+    def dropped_tables(self, file: TomlFile) -> Iterator[tuple[KeyPath, str]]:
+        """Yield each table that the command would drop, with a remedy."""
+        yield from ()
+
+
+USUAL_RULES: Final = FileRules()
 
 
 def chosen_variant(file: TomlFile, command: str, typed: Mapping[str, Any]) -> str | None:
@@ -67,15 +81,17 @@ def chosen_variant(file: TomlFile, command: str, typed: Mapping[str, Any]) -> st
 def command_for(file: TomlFile, typed: Mapping[str, Any]) -> str | None:
     """Return the first command that honours the file with these options, if there is one."""
     names = ("run", "matrix", "hunt")
-    return next((name for name in names if not any(_dropped(file, name, typed))), None)
+    return next((name for name in names if not any(_dropped(file, name, typed, USUAL_RULES))), None)
 
 
-def refuse_dropped_keys(file: TomlFile, command: str, typed: Mapping[str, Any]) -> None:
+def refuse_dropped_keys(
+    file: TomlFile, command: str, typed: Mapping[str, Any], rules: FileRules = USUAL_RULES
+) -> None:
     """Raise `UsageError` if the command would drop a key that can affect a verdict.
 
     `typed` has the values of the options on the command line, by parameter name.
     """
-    for path, remedy in _dropped(file, command, typed):
+    for path, remedy in _dropped(file, command, typed, rules):
         name = str(file.path)
         words = [f"./{name}" if name.startswith("-") else name]
         other = command_for(file, {})
@@ -87,7 +103,7 @@ def refuse_dropped_keys(file: TomlFile, command: str, typed: Mapping[str, Any]) 
 
 
 def _dropped(
-    file: TomlFile, command: str, typed: Mapping[str, Any]
+    file: TomlFile, command: str, typed: Mapping[str, Any], rules: FileRules
 ) -> Iterator[tuple[KeyPath, str]]:
     """Yield each key that the command must not skip but would, with a remedy for this command."""
     content, options = file.content, options_of(command)
@@ -97,15 +113,13 @@ def _dropped(
     unset = _as_list(overrides.pop("unset").value) if "unset" in overrides else []
     own = {name: key for name, key in _keys_of(file, command).items() if name not in unset}
     own |= overrides
-    if command == "up" and DATABASE in own:
-        own.pop("driver", None)  # the description includes it
+    for name in rules.implied_keys(own):
+        own.pop(name, None)
     if command != "matrix":  # a matrix passes the options that it lacks to its runs
         for name, (path, value) in own.items():
-            if f"--{name}" not in options and why_harmless(command, name, value) is None:
+            if f"--{name}" not in options and rules.why_harmless(name, value) is None:
                 yield path, "move the key to the table [run]"
-    if command == "up":
-        for name in content.get(FAULTS, {}):
-            yield (FAULTS, name), "remove the table, and pass its parameters to `harness fault`"
+    yield from rules.dropped_tables(file)
 
     # A key on the command line or in the command's own table is a choice among the alternatives.
     flags = options_of("run") | options
@@ -137,7 +151,7 @@ def _dropped(
                 yield path, f"choose a value with --{name}"
             else:
                 yield path, "remove the key"
-    if has_faults or command == "up":  # there, `harness fault` selects a custom fault
+    if has_faults or not rules.selects_faults:
         return
     if command != "hunt":  # a hunt generates faults
         for other in ("run", "hunt"):

@@ -30,7 +30,7 @@ from harness.cli.parameters import SCHEDULER_OPTION, RenamedOption, Time
 from harness.cli.resumed_secrets import export_secrets, exported_logins
 from harness.cli.run import GROUPS as RUN_GROUPS
 from harness.cli.run import command as run_options
-from harness.cli.run import read_application, read_faults, read_login, unresolved_spec
+from harness.cli.run import read_faults, read_login, read_workload, unresolved_spec
 from harness.db import TARGETS
 from harness.environments.protocol import ENVIRONMENTS
 from harness.errors import DataAtRisk, HarnessError, UsageError
@@ -275,7 +275,7 @@ def _hunt_options(*, seed: int | None, concurrency: str, **params: Any) -> HuntO
         os.environ[PASSWORD_ENV_VAR] = password  # inherited by the worker processes
     read_faults(params)
     chooses_workload = not params["workload"]
-    read_application(params)
+    read_workload(params)
     spec = unresolved_spec(secrets.randbelow(2**31) if seed is None else seed, **params)
     for name in spec.requested_failovers:
         raise UsageError(

@@ -10,13 +10,14 @@ from typing import Final
 import click
 
 from harness.cli.file_options import DEFAULT_FILE, command_to_run
+from harness.cli.option_sets import option_sets
 from harness.cli.output import screen
 from harness.cli.parameters import Command
 from harness.errors import UsageError
 from harness.printing import echo
 
 WORKFLOW_PATH: Final = Path(".github/workflows/consistency.yml")
-STARTER: Final = """\
+STARTER: Final = f"""\
 # A consistency test. Run it with `harness run`, fuzz it with `harness hunt`, or compare
 # alternatives with `harness matrix`, each followed by the name of this file.
 #
@@ -33,11 +34,7 @@ target = "memorydb"
 
 # The operations to run and check; see `harness list workloads`.
 workload = "register"
-# To test your own program, replace the workload with its command.
-# application = "pytest tests"
-# Also fail if the client of that program does not recover from a fault.
-application-must-pass = true
-
+{"".join(each.starter for each in option_sets())}
 # The faults to inject; see `harness list faults`. Faults in one list overlap in time.
 nemesis = ["partition"]
 

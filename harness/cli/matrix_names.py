@@ -8,7 +8,8 @@ from msgspec.structs import replace
 
 from harness.campaigns.matrix import Matrix
 from harness.cli.arguments import join_arguments, options_of, split_arguments
-from harness.inputs.stored_secrets import SecretHider, is_template
+from harness.cli.option_sets import option_sets
+from harness.inputs.stored_secrets import SecretHider
 from harness.printing import escape_unprintable
 
 PATH_KEYS = (
@@ -93,7 +94,7 @@ def _describe(key: str, value: str, alternatives: set[str | None]) -> str:
 
 def _has_secret(key: str, value: str) -> bool:
     flag, _, name = key.partition(".")
-    if flag == "application-variable" and not is_template(value):
+    if any(each.may_be_secret(flag, value) for each in option_sets()):
         return True  # a label appears in the job's summary, in JUnit and in the report
     option = [f"--{flag}", *(["name"] if flag == "fault-command" else [])]
     option.append(f"{name}={value}" if name and flag != "fault-command" else value)

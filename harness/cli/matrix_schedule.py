@@ -69,7 +69,7 @@ def _schedule(cell: Cell, *, is_remote: bool) -> _Schedule:
         given = dict(context.params)
         password = run.read_login(given)
         run.read_faults(given)
-        run.read_application(given)
+        run.read_workload(given)
         run.read_durations(given)
     fields = {*Spec.__struct_fields__, *Place.__struct_fields__}
     spec = run.make_spec(**{name: given[name] for name in given.keys() & fields})

@@ -38,6 +38,7 @@ from harness.running.execution.record import watches_failovers
 from harness.running.execution.replica_reader import samples_replicas
 from harness.running.healing import watches_redundancy
 from harness.running.phases import Phase, phases_of
+from harness.running.resolution.client_kind import client_kind
 from harness.violations.checks import CHECKS
 from harness.workloads.base import Scripted, Workload
 
@@ -105,7 +106,9 @@ def _possible_features(run: RunContext, own: Collection[str]) -> dict[str, bool]
             and "compare_replicas" not in run.probes.unchecked()
         ),
         EXPIRY_UNDER_CLOCK_FAULTS: changes_clocks and any(each in own for each in EXPIRY_CHECKS),
-        EXPLAINED_SILENCE: not (spec.is_recorded or runs_models(env) or env.name == "external"),
+        EXPLAINED_SILENCE: (
+            client_kind(spec).is_continuous and not runs_models(env) and env.name != "external"
+        ),
     }
 
 

@@ -14,10 +14,11 @@ from harness import UsageError
 from harness.cli import cli, file_options, file_requests, run_command
 from harness.cli.arguments import options_of, takes_names
 from harness.cli.file_options import TABLES, CommandWithTestFile, command_to_run
-from harness.cli.file_requests import HARMLESS, HARMLESS_FOR_UP
+from harness.cli.file_requests import HARMLESS
 from harness.cli.init import WORKFLOW_PATH
 from harness.cli.matrix_axes import COMBINATIONS
 from harness.inputs.deployment_options import DECLARED_OPTIONS
+from harness.plugins.applications.cli.file_rules import HARMLESS_FOR_UP
 from tests.support.command_lines import resolve_command_line
 
 GROUP = click.Context(cli)

@@ -12,8 +12,9 @@ from harness.cli import run_command
 from harness.cli.commands import COMMANDS
 from harness.errors import UsageError
 from harness.inputs.unknown_names import SYNONYMS
+from harness.plugins.applications.background.options import spec_from_options
 from harness.registry import names
-from harness.testing.options import arguments_from_options, spec_from_options
+from harness.testing.options import arguments_from_options
 
 ROOT = Path(__file__).parents[2]
 

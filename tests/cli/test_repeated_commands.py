@@ -12,7 +12,7 @@ from harness.cli import run_command
 from harness.cli.commands import COMMANDS, cli
 from harness.cli.parameters import Command
 from harness.cli.run import command as run_options
-from harness.cli.run import make_spec, read_application, read_faults, read_login
+from harness.cli.run import make_spec, read_faults, read_login, read_workload
 from harness.errors import UsageError
 from harness.spec import Spec
 from tests.support.exploration import amount
@@ -42,7 +42,7 @@ def parsed(arguments: list[str]) -> tuple[Spec, str | None]:
     password = read_login(params)
     read_faults(params)
     with context.scope():
-        read_application(params)
+        read_workload(params)
     return make_spec(params.pop("seed") or 0, **params), password
 
 

@@ -601,7 +601,7 @@ def test_a_command_that_is_not_run_is_resolved(
             parameters |= {key: context.params[key] for key in ("repeat_s", "expect")}
             run.read_login(parameters)
             run.read_faults(parameters)
-            run.read_application(parameters)
+            run.read_workload(parameters)
             resolve(run.make_spec(1, **parameters))
         else:
             parameters = {

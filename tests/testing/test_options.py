@@ -9,9 +9,9 @@ import redis
 from harness.errors import LoginRefused, UsageError
 from harness.inputs.deployment_options import Place
 from harness.plugins.applications.background.database import Database
+from harness.plugins.applications.background.options import spec_from_options
 from harness.redis.binaries import find_server
 from harness.spec import Spec
-from harness.testing.options import spec_from_options
 
 
 @pytest.mark.parametrize(

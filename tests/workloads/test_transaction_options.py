@@ -11,9 +11,9 @@ from harness.errors import UsageError
 from harness.generators import Context
 from harness.history.files import LINE_BYTES_MAX
 from harness.history.operations import Op
+from harness.plugins.applications.background.options import spec_from_options
 from harness.redis.bindings.transactions import RedisListAppend
 from harness.running.building.assembly import assemble
-from harness.testing.options import spec_from_options
 from harness.workloads.base import Workload, WorkloadOptions
 from harness.workloads.list_append import ListAppend
 from tests.support.exploration import seeds

@@ -27,7 +27,6 @@ from harness.history.record import LeadingViolation, RunRecord
 from harness.judging.baseline import KnownFailure, bug_name, toml_string
 from harness.judging.checked_run import CheckedRun
 from harness.judging.failures import failures
-from harness.plugins.applications.confirmation.stored_run import redact_long_values
 from harness.results import Run
 from harness.violations import type_of
 from harness.violations.harm import FailedComparison, harm_order
@@ -451,7 +450,7 @@ def _store(files: bytes, run: Run, leading: LeadingViolation) -> CheckedRun:
 
 def _report(checked: CheckedRun, leading: LeadingViolation | None = None) -> None:
     pipeline.report(checked)
-    redact_long_values(checked.run)
+    pipeline.redact(checked.run)
     if (path := checked.run.path / REPEAT).is_dir():
         repeat = pipeline.load_checked_run(Run(path))
         _report(repeat if leading is None else lead_with(repeat, leading))

@@ -23,7 +23,6 @@ from harness.environments.protocol import (
     EnvironmentOptions,
     HasMonitors,
     Preloads,
-    ServesApplications,
 )
 from harness.errors import HarnessError, UsageError, WrongTarget, redacting_errors
 from harness.history.record import Plan
@@ -39,7 +38,6 @@ from harness.inputs.unknown_names import UnknownName
 from harness.nemesis.disk import needs_disk_library
 from harness.nemesis.protocol import Fault
 from harness.nemesis.system import System
-from harness.plugins.applications.running.endpoint_kind import name_endpoint
 from harness.running.building.limit_plan import plan_for_limits
 from harness.running.building.plan import (
     check_operations,
@@ -51,18 +49,17 @@ from harness.running.building.written_plan import with_literal_victims
 from harness.running.execution.driver_worker import DriverProcess, DriverWorker
 from harness.running.execution.worker import Worker, WorkerOptions, routing_of
 from harness.running.resolution import rules
+from harness.running.resolution.client_kind import WorkloadFactory, client_kind
 from harness.running.resolution.resolving import (
     Resolved,
-    WorkloadFactory,
     make_workload,
     named_faults,
     registered_faults,
     resolve,
 )
-from harness.spec import ALL, APPLICATION, NONE, Spec
+from harness.spec import ALL, NONE, Spec
 from harness.workloads.base import Workload
 
-TRAFFIC = "traffic.bin"  # the recorded traffic of applications, in the run's folder
 VALIDATED_INTERVALS = 100  # bounds the plan that is generated only to validate a spec
 WorkerType = Callable[[Database, Workload, WorkerOptions], Worker]
 
@@ -149,7 +146,8 @@ def _assemble(
     try:
         return build(resolved, folder, plan, where, trace)
     except WrongTarget as e:
-        if spec.consistency or spec.is_background:
+        model = {"consistency": e.changes.get("consistency")}
+        if spec.consistency or not client_kind(resolved.spec).can_suggest(model):
             e.changes.pop("consistency", None)
         if (right := spec.changed(**e.changes)) is None:
             raise
@@ -166,9 +164,8 @@ def build(
     env = _create_environment(
         resolved, folder, faults=fixed_faults is not None or spec.nemesis != NONE, trace=trace
     )
-    if spec.is_recorded:
-        _admit_applications(env, spec, folder)
-    # Servers that the harness starts do not use TLS, even if the application connects with TLS.
+    client_kind(spec).prepare_environment(env, folder)
+    # Servers that the harness starts do not use TLS, even if their clients connect with TLS.
     if isinstance(env, CanStart):
         resolved = replace(resolved, credentials=replace(resolved.credentials, tls=False))
     if isinstance(env, ManagesPods):  # passwords may come from Secrets
@@ -177,8 +174,7 @@ def build(
         resolved = resolved.with_sentinels()
     spec = resolved.spec
     target = _create_database(resolved, env, folder)
-    if spec.dns_ttl_s is not None:
-        name_endpoint(env, target)
+    client_kind(spec).prepare_target(env, target)
     moves_slots = spec.nemesis != ALL and any(
         f.traits.moves_slots for f in resolved.faults.values()
     )
@@ -270,15 +266,14 @@ def _narrowed_to_target(
     if error.kind == "workload":
         for name in error.known:
             with contextlib.suppress(HarnessError):
-                resolve(msgspec.structs.replace(spec, workload=name), password, ())
-                suitable += [name] if name != APPLICATION else []
+                variant = resolve(msgspec.structs.replace(spec, workload=name), password, ()).spec
+                suitable += [name] if client_kind(variant).can_suggest({"workload": name}) else []
     # Creating the target of running servers would connect to them, only to report a typo.
     elif error.kind == "fault" and not spec.addresses:
         with contextlib.suppress(HarnessError):
             resolved = resolve(spec, password, ())
             env = _create_environment(resolved, folder, faults=True, trace=None)
-            if spec.is_recorded:
-                _admit_applications(env, spec, folder)
+            client_kind(resolved.spec).prepare_environment(env, folder)
             target = _create_database(resolved, env, folder)
             faults = registered_faults(error.known)
             suitable = [fault.name for fault in faults if fault.available(target, env) is None]
@@ -456,20 +451,6 @@ def _create_environment(
     if trace is not None and not isinstance(env, CanReplay):
         raise UsageError("--trace requires --env simulated")
     return env
-
-
-def _admit_applications(env: Environment, spec: Spec, folder: Path) -> None:
-    """Let external client programs connect, and record their traffic.
-
-    Call this before the faults are planned. Raises `UsageError` if the environment does not support
-    external programs.
-    """
-    if not isinstance(env, ServesApplications):
-        raise UsageError(
-            f"--env {env.name} cannot be used with external client programs, because they cannot "
-            "connect to its servers; use --env local"
-        )
-    env.admit(folder / TRAFFIC, tls=spec.tls)
 
 
 def _replica_count(target: Database, keys: Sequence[str]) -> int:

@@ -12,6 +12,7 @@ from typing import Any, Final
 
 from harness.running.building.assembly import RunParts, validate_variant
 from harness.running.building.named_checks import promotes_only_on_request
+from harness.running.resolution.client_kind import client_kind
 from harness.spec import ALL, NONE, Spec
 from harness.wording.remedies import LOSS_LIMIT, Purpose
 from harness.workloads.base import Scripted
@@ -29,9 +30,12 @@ def follow_ups(
         unsuitable: The faults that no change may select.
     """
     found: dict[str, Changes] = {}
-    if isinstance(parts.workload, Scripted) or parts.spec.is_background:
+    if isinstance(parts.workload, Scripted):
         return found
+    clients = client_kind(parts.spec)
     for purpose, changes in _candidates(parts):
+        if not clients.can_suggest(changes):
+            continue
         if any(name in unsuitable for name in changes.get("nemesis", "").split(",")):
             continue
         if purpose not in found and (spec := parts.spec.changed(**changes)):
@@ -72,7 +76,7 @@ def _candidates(parts: RunParts) -> Iterator[tuple[str, Changes]]:
     is_managed = bool(spec.requested_failovers)
     if has_replicas and not is_managed:
         yield from ((Purpose.FAILOVER, changes) for changes in _failovers(parts))
-    if not spec.is_recorded and parts.plan.operations is None:
+    if parts.plan.operations is None:
         yield Purpose.LOSS_LIMIT, {"workload": "set", **LOSS_LIMIT}
         if has_replicas and spec.workload != "replica-reads":
             yield Purpose.STALENESS, {"workload": "replica-reads", "keys": None, "max_loss_s": None}

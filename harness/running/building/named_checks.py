@@ -16,6 +16,7 @@ from harness.nemesis.protocol import Fault
 from harness.nemesis.system import System
 from harness.running.building.assembly import RunParts
 from harness.running.building.named_occasions import named_occasions
+from harness.running.resolution.client_kind import client_kind
 from harness.spec import ALL, Spec
 from harness.violations.checks import CHECKS
 
@@ -40,11 +41,10 @@ def survives_node_loss(parts: RunParts) -> bool:
 def refuse_missing_faults(parts: RunParts) -> None:
     """Raise `UsageError` for an option whose occasion the run's faults cannot cause."""
     spec = parts.spec
-    if spec.is_background or parts.plan.no_room:  # faults on request, or too little time
+    if client_kind(spec).requests_faults or parts.plan.no_room:
         return
-    for option, occasion in named_occasions(spec).items():
-        # An eviction can violate --must-keep without any fault.
-        if option != "--must-keep" and (advice := _missing_fault(option, occasion, parts)):
+    for option, occasion in named_occasions(spec, needing_faults=True).items():
+        if advice := _missing_fault(option, occasion, parts):
             raise UsageError(f"{option} cannot be tested, because {advice}")
 
 

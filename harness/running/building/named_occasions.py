@@ -2,22 +2,24 @@
 
 from collections.abc import Iterator
 
+from harness.running.resolution.client_kind import client_kind
 from harness.spec import Spec
 from harness.violations.checks import CHECKS, check_limited_by
 
 
-def named_occasions(spec: Spec) -> dict[str, str]:
-    """Return the kind of event without which each option is not tested, by option."""
-    named = {name: CHECKS[check].occasion for name, check in _named(spec) if check in CHECKS}
+def named_occasions(spec: Spec, *, needing_faults: bool = False) -> dict[str, str]:
+    """Return the kind of event without which each option is not tested, by option.
+
+    With `needing_faults`, omit the options that a run without faults can test, too.
+    """
+    checks = {**dict(_named(spec)), **client_kind(spec).named_checks(needing_faults=needing_faults)}
+    named = {option: CHECKS[check].occasion for option, check in checks.items() if check in CHECKS}
     return {option: occasion for option, occasion in named.items() if occasion}
 
 
 def _named(spec: Spec) -> Iterator[tuple[str, str]]:
     if spec.max_loss_s is not None:
         yield "--max-loss", check_limited_by("max_loss_s", spec)
-    if spec.must_keep:
-        yield "--must-keep", "kept-writes"
-    for flag, names in (("--gate", spec.gate), ("--fail-on", spec.fail_on)):
-        # With its limit, `recovers` checks a run without faults as it is.
-        is_limited = spec.max_recovery_s is not None
-        yield from ((f"{flag} {n}", n) for n in names if n != "recovers" or not is_limited)
+    # With its limit, `recovers` checks a run without faults as it is.
+    is_limited = spec.max_recovery_s is not None
+    yield from ((f"--gate {n}", n) for n in spec.gate if n != "recovers" or not is_limited)

@@ -17,6 +17,7 @@ from harness.nemesis.protocol import Arguments, DrawContext, Fault
 from harness.nemesis.system import System
 from harness.random_streams import stream
 from harness.running.building.timing import TAKEOVER_RACE_ODDS, jittered, takeover_race_ms
+from harness.running.resolution.client_kind import client_kind
 from harness.spec import Spec
 
 # How long a partition outlasts the takeover time if it must cause a failover. This allows for
@@ -29,8 +30,9 @@ def stratify_partitions(
 ) -> Plan:
     """Replace a series of random partitions with a stratified one. Return other plans unchanged."""
     is_series = [type(fault) for fault in faults] == [Partition] and len(plan.faults) > 1
-    # An application is tested by the partitions of its own links, and needs time to recover.
-    if not is_series or spec.storm or spec.is_recorded or spec.fault_parameters.get(Partition.name):
+    if not is_series or spec.storm or spec.fault_parameters.get(Partition.name):
+        return plan
+    if not client_kind(spec).is_continuous:  # such clients need time to recover
         return plan
     context = DrawContext(rng=stream(spec.seed, "faults/shapes"), together=faults)
     partitions = _stratified_partitions(context, system)

@@ -9,7 +9,7 @@ import msgspec
 from harness.errors import ChoiceRefused, UsageError
 from harness.history.record import TargetInfo
 from harness.running.context import RunContext
-from harness.spec import ALL, APPLICATION
+from harness.spec import ALL
 from harness.wording.sentences import join_with_and
 from harness.workloads.base import Workload
 
@@ -68,7 +68,7 @@ async def fit_to_servers(run: RunContext) -> None:
     if servers is None:
         return
     await servers.probe([run.workload], plan.kinds, run.parts.prefix, spec.answers_as or "")
-    if spec.workload != APPLICATION:  # an application chooses its own keys
+    if run.workload.uses_key_prefix:
         servers.require_key_access(run.workload)
     if commands := servers.missing_for(run.workload):
         why = describe_need(commands, spec.without, servers.denied_commands)

@@ -24,7 +24,7 @@ from harness.running.execution.earlier_files import find_earlier_file
 from harness.running.execution.memory_watch import MemoryWatch
 from harness.running.execution.risks import UNDECLARED, risk_of_fault, risk_of_workload
 from harness.running.resolution.resolving import known_faults
-from harness.spec import APPLICATION, Spec
+from harness.spec import Spec
 from harness.wording.sentences import format_count
 
 OVERRIDE = "or pass --disposable if the data may be lost"
@@ -50,7 +50,7 @@ class Risk:
 
 
 @dataclass(frozen=True)
-class _ExistingData:
+class ExistingData:
     """The data that servers held before the run.
 
     Attributes:
@@ -106,7 +106,7 @@ async def spare_full_servers(run: RunContext) -> None:
     memory = MemoryWatch(run)
     if await memory.may_have_limit() and (keys := memory.keys_on_full_nodes()):
         label = _label(keys)
-        await _require_consent(run, [Risk(memory.lack_of_room(label), "", ("raise maxmemory",))])
+        await require_consent(run, [Risk(memory.lack_of_room(label), "", ("raise maxmemory",))])
         run.accepted_risk = None  # so that the other risks are shown too
 
 
@@ -116,7 +116,7 @@ def spare_future_replicas(run: RunContext) -> None:
     async def confirm(keys: int | None) -> None:
         harm = f"replication may permanently erase {_label(keys)}"
         remedies = "pass --nodes 1", _safe_data(run)
-        await _require_consent(run, [Risk(harm, "a replica discards its own data", remedies)])
+        await require_consent(run, [Risk(harm, "a replica discards its own data", remedies)])
         run.accepted_risk = None  # so that the other risks are shown too
 
     if isinstance(run.env, CanStart) and may_hold_data(run):
@@ -139,51 +139,24 @@ async def protect_existing_data(
     is_started, memory = isinstance(run.env, CanStart), MemoryWatch(run)
 
     async def may_fill_memory() -> bool:
-        return run.spec.workload != APPLICATION and await memory.may_have_limit()
+        return run.workload.uses_key_prefix and await memory.may_have_limit()
 
     has_limit = not is_started and await may_fill_memory()
     is_harmful = is_started or risk_of_workload(run.workload) or any(_harms(run, f) for f in faults)
-    if not (has_limit or is_harmful) or (data := await _inspect(run, faults)) is None:
+    if not (has_limit or is_harmful) or (data := await inspect_data(run, faults)) is None:
         return
     has_limit = has_limit or (is_started and await may_fill_memory())
     risks = await _workload_risks(run, data.label, any_workload=any_workload and is_started)
     if shortage := memory.shortage_at_start(data.label):
         remedy = "raise maxmemory, or lower --concurrency, --rate, --keys or --value-size"
         risks.append(Risk(shortage, "", (remedy,)))
-    await _require_consent(run, [*risks, *_fault_risks(run, data, faults)])
-    await _save_as_precaution(run, faults)
+    await require_consent(run, [*risks, *fault_risks(run, data, faults)])
+    await save_as_precaution(run, faults)
     if has_limit and not has_consent(run):
         memory.start(data.label)
 
 
-async def protect_from_requests(run: RunContext) -> None:
-    """Like `protect_existing_data`, for servers without a workload, whose faults come on request.
-
-    Only the user's fault commands are certain to be requested. The other faults are refused one by
-    one, through `RunContext.permit_fault`. Raises `DataAtRisk`.
-    """
-    faults = possible_faults(run)
-    if not may_hold_data(run) or (data := await _inspect(run, faults)) is None:
-        return
-    commands = [fault for fault in faults if fault.name in run.spec.fault_commands]
-    await _require_consent(run, _fault_risks(run, data, commands))
-    await _save_as_precaution(run, faults)
-
-    def permit(fault: Fault, arguments: Arguments) -> None:
-        if (risk := _fault_risk(run, data, fault, arguments)) is None:
-            return
-        if not has_consent(run):
-            raise DataAtRisk(
-                f"refused the fault {fault.name}, because {_describe([risk])}; "
-                f"{', '.join(risk.remedies)}, or start again with --disposable if the data may be "
-                "lost"
-            )
-        run.accepted_risk = run.accepted_risk or _describe([risk])
-
-    run.permit_fault = permit
-
-
-async def _save_as_precaution(run: RunContext, faults: Sequence[Fault]) -> None:
+async def save_as_precaution(run: RunContext, faults: Sequence[Fault]) -> None:
     """Save the data of running servers that the user has allowed `faults` to stop."""
     may_stop = has_consent(run) and any(fault.traits.ends_processes for fault in faults)
     if not may_stop or isinstance(run.env, CanStart):  # a started server has just loaded its files
@@ -214,17 +187,17 @@ def _label(keys: int | None) -> str:
     return format_count(keys, "existing key") if keys else "existing data"
 
 
-async def _inspect(run: RunContext, faults: Sequence[Fault]) -> _ExistingData | None:
+async def inspect_data(run: RunContext, faults: Sequence[Fault]) -> ExistingData | None:
     """Find the data, and whether it survives the failovers of `faults`. None if there is none."""
     if (label := await _find_data(run)) is None:
         return None
     if run.parts.system.is_consensus_group:
-        return _ExistingData(label, "")
+        return ExistingData(label, "")
     if not any(_may_promote(run, fault) for fault in faults):
-        return _ExistingData(label, "the replicas were not inspected")
+        return ExistingData(label, "the replicas were not inspected")
     shards = run.target.topology().shards
     problems = await asyncio.gather(*map(run.probes.why_unreplicated, shards))
-    return _ExistingData(label, "; ".join(dict.fromkeys(filter(None, problems))))
+    return ExistingData(label, "; ".join(dict.fromkeys(filter(None, problems))))
 
 
 def _safe_data(run: RunContext) -> str:
@@ -245,7 +218,7 @@ async def _workload_risks(run: RunContext, label: str, *, any_workload: bool) ->
         remedy = DECLARE if how == UNDECLARED else "choose another workload"
         return [Risk(harm, f"{run.spec.workload} {how}", (remedy, safe))]
     # On servers that the harness starts, the prefix of the run's keys is not unique.
-    is_shared = isinstance(run.env, CanStart) and run.spec.workload != APPLICATION
+    is_shared = isinstance(run.env, CanStart) and run.workload.uses_key_prefix
     if is_shared and await run.probes.may_have_keys_with(run.parts.prefix):
         reason = f"it writes keys that begin with {run.parts.prefix!r}"
         return [Risk(f"the workload may overwrite {label}", reason, (safe,))]
@@ -278,13 +251,13 @@ def _may_promote(run: RunContext, fault: Fault) -> bool:
     return any(shard.replicas and run.target.failover_policy(shard) for shard in shards)
 
 
-def _fault_risks(run: RunContext, data: _ExistingData, faults: Iterable[Fault]) -> list[Risk]:
-    found = (_fault_risk(run, data, f, each) for f in faults for each in _planned(run, f))
+def fault_risks(run: RunContext, data: ExistingData, faults: Iterable[Fault]) -> list[Risk]:
+    found = (fault_risk(run, data, f, each) for f in faults for each in _planned(run, f))
     return list(dict.fromkeys(filter(None, found)))
 
 
-def _fault_risk(
-    run: RunContext, data: _ExistingData, fault: Fault, arguments: Arguments
+def fault_risk(
+    run: RunContext, data: ExistingData, fault: Fault, arguments: Arguments
 ) -> Risk | None:
     harm = f"the faults may permanently erase {data.label}"
     if how := risk_of_fault(fault, arguments, run.env):
@@ -299,11 +272,11 @@ def _fault_risk(
 # --- what the user says
 
 
-async def _require_consent(run: RunContext, risks: Sequence[Risk]) -> None:
+async def require_consent(run: RunContext, risks: Sequence[Risk]) -> None:
     """Warn of the risks once, and ask at a terminal. Raises `DataAtRisk` without consent."""
     if not risks or run.accepted_risk is not None:
         return
-    what = _describe(risks)
+    what = describe_risks(risks)
     if has_consent(run) or _is_interactive():
         run.begin("start")  # clears the progress line, which would overwrite the question
         run.tell(f"warning: {what}")
@@ -316,7 +289,7 @@ async def _require_consent(run: RunContext, risks: Sequence[Risk]) -> None:
     raise DataAtRisk(f"refused to start, because {what}; {remedies}, {OVERRIDE}")
 
 
-def _describe(risks: Sequence[Risk]) -> str:
+def describe_risks(risks: Sequence[Risk]) -> str:
     """State each harm once, with its reasons in parentheses."""
     clauses = []
     for harm in dict.fromkeys(risk.harm for risk in risks):

@@ -25,6 +25,7 @@ from harness.running.context import RunContext
 from harness.running.execution.clients import client_host
 from harness.running.execution.compatibility import compatibility_of
 from harness.running.execution.worker import routing_of
+from harness.running.resolution.client_kind import client_kind
 from harness.running.resolution.resolving import configured_hold_s
 from harness.running.resolution.rules import has_short_timeout
 from harness.workloads.base import Scripted
@@ -99,7 +100,9 @@ def _describe_environment(run: RunContext) -> EnvironmentInfo:
 
 def _short_timeout_warning(run: RunContext) -> str | None:
     """Return a warning if --timeout may end the wait for a write concern before the next fsync."""
-    if not run.concern or run.spec.is_recorded or not has_short_timeout(run.spec, run.concern):
+    if not run.concern or not client_kind(run.spec).obeys_timeout:
+        return None
+    if not has_short_timeout(run.spec, run.concern):
         return None
     return (
         f"with --timeout {run.spec.timeout_s:g}, a write may stay unconfirmed unless the server "

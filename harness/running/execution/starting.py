@@ -34,7 +34,6 @@ from harness.running.events import Hint
 from harness.running.execution.compatibility import check_compatibility_options, fit_to_servers
 from harness.running.execution.consent import (
     protect_existing_data,
-    protect_from_requests,
     spare_full_servers,
     spare_future_replicas,
 )
@@ -53,14 +52,17 @@ _ERROR_LINE = re.compile(
 )
 
 
-async def start(run: RunContext) -> None:
-    """Start the servers, or connect to them and protect their data; then begin to record."""
+async def start(
+    run: RunContext, protect: Callable[[RunContext], Awaitable[None]] | None = None
+) -> None:
+    """Start the servers, or connect to them and protect their data; then begin to record.
+
+    Args:
+        protect: Replaces the protection of existing data from the workload and the planned faults.
+    """
     await start_servers(run, spare_full_servers)
     run.show_destination()
-    if run.spec.is_background:
-        await protect_from_requests(run)
-    else:
-        await protect_existing_data(run, run.faults)
+    await (protect(run) if protect else protect_existing_data(run, run.faults))
     await fit_to_servers(run)
     await restrict_advice(run)
     run.folder.write_record(build_run_record(run, started=True))

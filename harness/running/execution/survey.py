@@ -26,7 +26,7 @@ from harness.running.execution.consent import (
 )
 from harness.running.execution.starting import start_servers
 from harness.running.resolution.resolving import make_workload, registered_faults
-from harness.spec import APPLICATION, NONE, Spec
+from harness.spec import NONE, Spec
 from harness.workloads.base import PreparesOnServer, require_suitable_target
 
 FAILING_DISKS = ("failing-sync", "full-disk", "unreadable-disk")
@@ -144,7 +144,7 @@ async def _survey(
             await start_servers(run)
         await servers.probe([*workloads.values()], faults, run.parts.prefix, spec.answers_as or "")
         for name, workload in workloads.items():
-            if name != APPLICATION:
+            if workload.uses_key_prefix:
                 servers.require_key_access(workload)
             if commands := servers.missing_for(workload):
                 why = describe_need(commands, spec.without, servers.denied_commands)

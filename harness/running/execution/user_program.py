@@ -22,7 +22,6 @@ from harness.inputs.known_secrets import learn, redactors
 from harness.inputs.redacted_log import RedactedLog
 from harness.inputs.secret_rule import secrets_in_environment
 
-FLAG: Final = "--application"
 # The time that a program gets to exit after its stdin is closed, before SIGTERM.
 STDIN_CLOSE_GRACE_S: Final = 1.0
 SIGTERM_GRACE_S: Final = 5.0  # The time that a program gets to exit after SIGTERM, before SIGKILL.
@@ -38,7 +37,7 @@ _TERMINAL_WIDTH_VARIABLES: Final = {"COLUMNS": "200"}
 Guard = Callable[[int, bool], Awaitable[None]]
 
 
-def split_command_line(command: str, flag: str = FLAG) -> Sequence[str]:
+def split_command_line(command: str, flag: str) -> Sequence[str]:
     """Split a command line into the program and its arguments.
 
     Raises `UsageError`, which names the option `flag`, if the command is empty or malformed.
@@ -52,7 +51,7 @@ def split_command_line(command: str, flag: str = FLAG) -> Sequence[str]:
     return argv
 
 
-def find_executable(command: str, flag: str = FLAG) -> str:
+def find_executable(command: str, flag: str) -> str:
     """Return the path of a command's executable.
 
     Raises `UsageError`, which names the option `flag`, if it is not found.

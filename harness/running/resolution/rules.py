@@ -16,6 +16,7 @@ from harness.inputs.credentials import Credentials
 from harness.inputs.files import require_small_file
 from harness.inputs.unknown_names import UnknownName
 from harness.nemesis.protocol import Fault
+from harness.running.resolution.client_kind import client_kind
 from harness.spec import FLAGS, Spec
 from harness.violations.checks import CHECKS
 from harness.wording.sentences import format_count
@@ -189,11 +190,8 @@ def _reject_login_options(spec: Spec, *, creates_user: bool) -> None:
                 f"{flag} applies only to servers that are already running; pass their addresses "
                 f"with --nodes host:port,…, or remove {flag}"
             )
-    if spec.tls and not spec.is_recorded:
-        raise UsageError(
-            "--tls requires either running servers (--nodes host:port,…) or your own client "
-            "program for Redis (--application or --driver, with --env local)"
-        )
+    if spec.tls:
+        client_kind(spec).check_tls()
 
 
 def check_replicas(spec: Spec, concern: WriteConcern, target: Database) -> None:

@@ -22,10 +22,10 @@ from harness.history.record import Plan
 from harness.history.recorded import Recorded
 from harness.plugins.applications.background.controller import FaultController
 from harness.plugins.applications.running.phase import environment_of
+from harness.plugins.applications.running.phases import recording_phases
 from harness.plugins.applications.running.traffic import recorded
 from harness.results import Run
 from harness.running.context import RunContext
-from harness.running.phases import recording_phases
 from harness.running.resolution.resolving import workload_of
 from harness.spec import Spec
 from tests.conftest import require_server_binary

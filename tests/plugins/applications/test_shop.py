@@ -15,12 +15,12 @@ from harness.inputs.addresses import format_server_addresses
 from harness.plugins.applications.background.controller import FaultController
 from harness.plugins.applications.history.application import TrafficSeen
 from harness.plugins.applications.running.phase import environment_of
+from harness.plugins.applications.running.phases import recording_phases
 from harness.plugins.applications.running.program import Program
 from harness.plugins.applications.running.traffic import recorded
 from harness.plugins.applications.running.variables import variables
 from harness.results import Run
 from harness.running.context import RunContext
-from harness.running.phases import recording_phases
 from harness.spec import Spec
 from tests.conftest import ROOT, skip_unless_available
 from tests.support.application.shop import SHOP, SHOP_TEST_COMMAND

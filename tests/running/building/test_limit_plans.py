@@ -4,7 +4,7 @@ from itertools import pairwise
 
 import pytest
 
-from harness.cli.run import command, read_application, read_durations, read_faults, read_login
+from harness.cli.run import command, read_durations, read_faults, read_login, read_workload
 from harness.running.building.assembly import assemble
 from harness.spec import Spec
 from tests.support.exploration import seeds
@@ -145,6 +145,6 @@ def test_a_long_fault_displaces_no_requested_fault(tmp_path, options):
 )
 def test_the_default_time_limit_makes_room(arguments, time_limit_s):
     with command.make_context("run", arguments.split()) as context:
-        for read in (read_login, read_faults, read_application, read_durations):
+        for read in (read_login, read_faults, read_workload, read_durations):
             read(context.params)
     assert context.params["time_limit_s"] == time_limit_s

@@ -11,11 +11,11 @@ from harness.history.record import Plan
 from harness.history.schema.reasons import Reason
 from harness.nemesis.process import Pause
 from harness.nemesis.protocol import Skipped
+from harness.plugins.applications.background.options import spec_from_options
 from harness.report.advice import next_step
 from harness.results import plan_run
 from harness.running.execution.overtime import DEFAULT_ATTEMPTS, allowed_overtime_s
 from harness.spec import Spec
-from harness.testing.options import spec_from_options
 from harness.verdicts import UNKNOWN
 from tests.support.exploration import seeds
 from tests.support.scripted_runs import fault, simulate

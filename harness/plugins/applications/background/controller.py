@@ -19,6 +19,7 @@ from harness.nemesis.protocol import Arguments, Fault, NoPrimary, Skipped
 from harness.plugins.applications.background import unrecorded
 from harness.plugins.applications.background.fault_syntax import parse_fault
 from harness.plugins.applications.proxy.faults import ProxiesApplications, reset_dead_connections
+from harness.plugins.applications.running.phases import RecordingWorkload
 from harness.printing import echo
 from harness.random_streams import stream
 from harness.running.building.plan import MIN_FAULT_S
@@ -26,7 +27,6 @@ from harness.running.context import RunContext
 from harness.running.execution.compatibility import compatibility_of, describe_need
 from harness.running.execution.record import build_run_record
 from harness.running.healing import watch_redundancy
-from harness.running.phases import RecordingWorkload
 from harness.spec import NONE
 
 # limits the wait for the database to settle after a heal

@@ -45,6 +45,8 @@ from harness.plugins.applications.background.state_file import (
     clean_up_killed,
 )
 from harness.plugins.applications.proxy.faults import watch_application
+from harness.plugins.applications.running.consent import protect_from_requests
+from harness.plugins.applications.running.phases import RecordingWorkload, recording_phases
 from harness.printing import echo
 from harness.registry import load
 from harness.results import Run, plan_run
@@ -53,13 +55,11 @@ from harness.running.context import RunContext
 from harness.running.events import print_messages
 from harness.running.execution.consent import (
     possible_faults,
-    protect_from_requests,
     spare_full_servers,
     spare_future_replicas,
 )
 from harness.running.execution.preservation import preserve_deployment
 from harness.running.healing import await_recovery
-from harness.running.phases import RecordingWorkload, recording_phases
 from harness.spec import APPLICATION
 
 LOOPBACK = "127.0.0.1"

@@ -16,8 +16,8 @@ from harness.plugins.applications.background.controller import (
     Status,
 )
 from harness.plugins.applications.running.endpoint import POLL_S, update_endpoint
+from harness.plugins.applications.running.phases import RecordingWorkload
 from harness.running.context import RunContext
-from harness.running.phases import RecordingWorkload
 from harness.running.resolution.resolving import make_workload
 from harness.spec import APPLICATION
 

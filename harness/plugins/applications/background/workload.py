@@ -13,6 +13,7 @@ class Unrecorded(Workload):
     """Has no operations, so that only the checks of crashes and recovery apply."""
 
     name = "application"
+    uses_key_prefix = False
     weaker_models = MODELS  # no claim is checked, so any claim is acceptable
 
     def generator(self) -> Generator:

@@ -42,8 +42,10 @@ from harness.cli.server_options import (
 from harness.errors import HarnessError, UsageError
 from harness.nemesis import catalogue
 from harness.plugins.applications.background.launcher import describe, start
+from harness.plugins.applications.background.options import spec_from_options
 from harness.plugins.applications.background.state_file import StateFile, default_database_name
 from harness.plugins.applications.cli.background import NAME_OPTION
+from harness.plugins.applications.cli.file_rules import UpRules
 from harness.plugins.applications.cli.options import (
     APPLICATION_MUST_PASS_OPTION,
     FAIL_ON_OPTION,
@@ -52,7 +54,6 @@ from harness.plugins.applications.cli.options import (
 )
 from harness.printing import Styled, echo, echo_data, echo_json
 from harness.spec import APPLICATION
-from harness.testing.options import spec_from_options
 from harness.wording.sentences import describe_fault_action
 
 # These variables may contain secrets, so they are hidden from the terminal and CI logs.
@@ -74,6 +75,7 @@ RUN_OPTIONS = (
 @click.command(
     name="up",
     cls=CommandWithTestFile,
+    rules=UpRules(),
     refused={
         "--application": "`harness up` only starts the database: start your program after "
         '`eval "$(harness up --export)"`, or use `harness run --application`',

@@ -25,13 +25,13 @@ from harness.plugins.applications.confirmation.replay_operations import (
 )
 from harness.plugins.applications.confirmation.server import FreshServer
 from harness.plugins.applications.history.application import Replayed, ReplayedReply, TrafficSeen
+from harness.plugins.applications.models.recorded import model_of_commands
 from harness.plugins.applications.running.final_read import open_authenticated_socket
 from harness.results import Run
 from harness.running.building.assembly import assemble
 from harness.running.context import RunContext
 from harness.running.execution.runner import Runner
 from harness.running.execution.starting import start
-from harness.running.resolution.resolving import model_of_commands
 from harness.spec import Spec
 
 # The time limit for resending the recorded operations to the fault-free server.

@@ -4,14 +4,12 @@ Its counterexamples are confirmed on a fault-free server, and its private values
 Both steps do nothing for a run whose workload is not a `RecordingWorkload`.
 """
 
-import contextlib
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from dataclasses import replace
 
 from msgspec import structs, to_builtins
 
 from harness.checkers.guarantees import applicable_record
-from harness.environments.shielded import deferred_interrupts
 from harness.errors import HistoryError
 from harness.history import events
 from harness.history.files import encode
@@ -19,9 +17,9 @@ from harness.history.recorded import Recorded
 from harness.inputs.known_secrets import conceal_json, conceal_words
 from harness.judging.checked_run import CheckedRun
 from harness.judging.judge import judge as judge_recorded
+from harness.plugins.applications.running.phases import RecordingWorkload
 from harness.results import Run
 from harness.running.execution.progress import Notify
-from harness.running.phases import RecordingWorkload
 from harness.running.resolution.resolving import workload_of
 from harness.spec import APPLICATION
 
@@ -87,19 +85,6 @@ def _append_event(folder: Run, recorded: Recorded, event: events.RunEventPayload
     recorded.add_event(invoke, done)
 
 
-@contextlib.contextmanager
-def redacted_afterwards(folder: Run, ignored: tuple[type[Exception], ...]) -> Iterator[None]:
-    """Redact the history however the block ends. Its exception outranks the `ignored` ones."""
-    try:
-        yield
-    except BaseException:
-        with contextlib.suppress(*ignored):
-            redact_long_values(folder)
-        raise
-    redact_long_values(folder)
-
-
-@deferred_interrupts()
 def redact_long_values(folder: Run) -> None:
     """Remove an application's long values, which may be private, from a checked history."""
     record = folder.read_record()

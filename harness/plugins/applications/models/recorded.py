@@ -505,3 +505,8 @@ def _split_by_key(
     if name in ("DEL", "UNLINK", "EXISTS") and (not known or observed in (0, len(set(rest)))):
         return [((name, key), known and int(observed > 0)) for key in dict.fromkeys(rest)]
     return [(tuple(args), observed)]
+
+
+def model_of_commands(server: str) -> RecordedCommands:
+    """Return the model that predicts a server's replies, given its name and version."""
+    return RecordedCommands.of(server)

@@ -13,6 +13,7 @@ from harness.environments.protocol import CanStart, ServesApplications
 from harness.plugins.applications.history.application import UnrecordedTrafficSeen
 from harness.plugins.applications.proxy.redirections import REDIRECTIONS
 from harness.plugins.applications.recording import frames
+from harness.plugins.applications.recording.frames import TRAFFIC
 from harness.plugins.applications.recording.operations import Recording
 from harness.plugins.applications.running.bypass import BypassProbe
 from harness.plugins.applications.running.unrecorded_writes import (
@@ -23,7 +24,6 @@ from harness.plugins.applications.running.unrecorded_writes import (
 from harness.redis.client import ConnectFailed, RedisConnection, WrongReply
 from harness.redis.client.connection import configured_for
 from harness.redis.probes.existing_keys import ExistingKeys, collect_existing_keys
-from harness.running.building.assembly import TRAFFIC
 from harness.running.context import RunContext
 
 REPLY_TIMEOUT_S: Final = 2.0  # The timeout for a server's reply to the harness's own commands.

@@ -7,7 +7,7 @@ from typing import Final
 from harness.inputs.password_command import PasswordCommand
 from harness.plugins.applications.proxy.private_hosts import launcher
 from harness.plugins.applications.running.variables import users_environment
-from harness.running.execution.user_program import FLAG, Guard, UserProgram
+from harness.running.execution.user_program import Guard, UserProgram
 
 # Netty, the resolver of Lettuce and Redisson, otherwise reads the hosts file only once, and a
 # correct client would seem to cache the address forever. The interval is in ns.
@@ -18,7 +18,12 @@ class Program(UserProgram):
     """A program that finds Redis through `variables`, which extend the user's environment."""
 
     def __init__(
-        self, command: str, log: Path, variables: Mapping[str, str], guard: Guard, flag: str = FLAG
+        self,
+        command: str,
+        log: Path,
+        variables: Mapping[str, str],
+        guard: Guard,
+        flag: str = "--application",
     ) -> None:
         environment = {**users_environment(), **variables}
         super().__init__(command, log, environment, guard, flag, variables.get("REDIS_PASSWORD"))

@@ -27,7 +27,9 @@ from harness.inputs.known_secrets import conceal_words, redactors
 from harness.plugins.applications.checking.loss_policy import matching_patterns
 from harness.plugins.applications.checking.streaming import StreamingVerifier
 from harness.plugins.applications.faults.proxy_commands import send_command_table
+from harness.plugins.applications.models.recorded import model_of_commands
 from harness.plugins.applications.recording import frames
+from harness.plugins.applications.recording.frames import TRAFFIC
 from harness.plugins.applications.recording.operations import (
     FinalRead,
     Recording,
@@ -47,11 +49,9 @@ from harness.plugins.applications.running.monitor_observer import MonitorObserve
 from harness.plugins.applications.running.started_servers import BypassDetector
 from harness.redis.client import RedisConnection, replies
 from harness.redis.history.recorded_commands import command_of, group_of
-from harness.running.building.assembly import TRAFFIC
 from harness.running.context import RunContext
 from harness.running.execution.record import start_history_clock
 from harness.running.healing import heal
-from harness.running.resolution.resolving import model_of_commands
 from harness.violations.checks import definition_of
 
 # The number of TIME commands for measuring the clock offset. The fastest reply has the smallest

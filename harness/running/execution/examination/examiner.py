@@ -26,9 +26,9 @@ MAX_PROBLEMS, MAX_PROBLEM_CHARS = 3, 250  # a line of the history has a size lim
 
 
 async def can_examine(run: RunContext) -> bool:
-    """Return False for an application's run, and for a run that already cannot be valid."""
+    """Return False for a run that already cannot be valid."""
     await exclude_stopped_nodes(run)
-    if run.spec.is_recorded or run.recovery_failed or not run.recorder.any_succeeded:
+    if run.recovery_failed or not run.recorder.any_succeeded:
         return False
     try:
         return "dead" not in [await run.env.state(node) for node in run.target.current_members]

@@ -13,8 +13,8 @@ import redis
 from harness import ProcessSpec, db
 from harness.errors import UsageError
 from harness.plugins.applications.background.database import Database
+from harness.plugins.applications.background.options import spec_from_options
 from harness.results import Run
-from harness.testing.options import spec_from_options
 from tests.conftest import ROOT, skip_unless_available
 from tests.support.conditions import wait_until
 from tests.support.exploration import soak

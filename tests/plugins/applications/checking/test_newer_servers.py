@@ -7,7 +7,7 @@ import pytest
 from harness.checkers.verdict import Verdict
 from harness.plugins.applications.checking.confirmation_results import WithConfirmation
 from harness.plugins.applications.history.application import Replayed, ReplayedReply
-from harness.running.resolution.resolving import model_of_commands
+from harness.plugins.applications.models.recorded import model_of_commands
 from tests.support.timelines import timeline
 
 CONFIRMED = Replayed(operations=1, replies=[ReplayedReply(index=0, outcome="confirmed")])

@@ -12,7 +12,7 @@ from harness.history.results import Results, Verdict
 from harness.judging.baseline import Gate, KnownFailure
 from harness.judging.headline import MAX_HEADLINE_CHARS, with_headlines
 from harness.plugins.applications.checking.result import with_application_result
-from harness.running.resolution.resolving import check_fail_on
+from harness.plugins.applications.client_kind import check_fail_on
 from harness.spec import APPLICATION, Spec
 from harness.verdicts import UNKNOWN
 from harness.violations.checks import checks_that_warn

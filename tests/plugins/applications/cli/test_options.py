@@ -8,9 +8,9 @@ import pytest
 from harness.cli import run_command
 from harness.cli.init import STARTER
 from harness.errors import HarnessError, UsageError
+from harness.plugins.applications.background.options import spec_from_options
 from harness.plugins.applications.cli import up
 from harness.spec import Spec
-from harness.testing.options import spec_from_options
 from tests.support.command_lines import resolve_command_line
 
 FLAGS = (

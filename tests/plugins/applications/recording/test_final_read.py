@@ -23,12 +23,18 @@ from harness.history.events import operations
 from harness.history.recorded import Recorded
 from harness.plugins.applications.models.recorded import RecordedCommands
 from harness.plugins.applications.recording.final_read import FUNCTIONS, read_all
-from harness.plugins.applications.recording.frames import CLOSED, DELIVERED, OPENED, REPLY, REQUEST
+from harness.plugins.applications.recording.frames import (
+    CLOSED,
+    DELIVERED,
+    OPENED,
+    REPLY,
+    REQUEST,
+    TRAFFIC,
+)
 from harness.plugins.applications.recording.records import ANY
 from harness.plugins.applications.running import final_read, traffic
 from harness.plugins.applications.workload import Application
 from harness.redis.resp import decode, pack, read_reply, unpack
-from harness.running.building.assembly import TRAFFIC
 from harness.spec import Spec
 from harness.topology import SLOTS, Shard, Topology, slot_of
 from harness.workloads.base import WorkloadOptions
