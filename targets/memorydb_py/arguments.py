@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING
 
 from harness.host import Address
 from targets.memorydb_py.log.interface import FIRST_SHARD
-from targets.memorydb_py.processes import PASSWORD_ENV_VAR, SECRET_ENV_VAR, THROTTLE_ENV_VAR
+from targets.memorydb_py.processes import PASSWORD_ENV_VAR, SECRET_ENV_VAR
 from targets.memorydb_py.slots.ownership import EVERY_SLOT, format_slot_ranges, parse_slot_ranges
 
 if TYPE_CHECKING:
@@ -103,8 +103,7 @@ def parse_arguments(argv: Sequence[str] | None = None) -> argparse.Namespace:
     add("--every", type=int, metavar="ENTRIES",
         help="number of log entries after which a snapshot is due, unless the log's size causes "
         "a snapshot earlier [100000, with a pause after a large snapshot]")
-    add("--append-bytes", type=int, metavar="BYTES",
-        help="the same as --option append-bytes=BYTES")
+    add("--throttle", action="store_true", help="pause after a large snapshot, despite --every")
     add("--secret-file", type=Path, metavar="FILE",
         help="file with the shared secret that authenticates connections to the transaction log "
         f"and the object store [the environment variable {SECRET_ENV_VAR}]")
@@ -208,8 +207,6 @@ def validate_arguments(given: argparse.Namespace) -> None:
         raise ValueError(str(e)) from e
     except OSError as e:
         raise ValueError(f"{e.filename}: {e.strerror}") from e
-    if given.append_bytes is not None:
-        given.option.append(f"append-bytes={given.append_bytes}")
     # An AZ rarely has settings, and importing them would import the engine.
     given.settings = None if given.role == "az" and not given.option else _parse_settings(given)
     requires_login = given.role == "node" and not _parse_users(given).allow_anonymous
@@ -224,7 +221,7 @@ def validate_arguments(given: argparse.Namespace) -> None:
             f"--listen {given.listen[0]}: other machines can reach this address, so {option} is "
             "required"
         )
-    given.throttled = given.every is None or bool(os.environ.get(THROTTLE_ENV_VAR))
+    given.throttled = given.every is None or given.throttle
     given.every = 100_000 if given.every is None else given.every
     given.shard = given.shard or [FIRST_SHARD]
     try:

@@ -26,7 +26,7 @@ from targets.control import ControlPath
 from targets.memorydb_py.configuration import Configuration
 from targets.memorydb_py.node.context import NodeContext
 from targets.memorydb_py.node.node import Node
-from targets.memorydb_py.processes import PASSWORD_ENV_VAR, SECRET_ENV_VAR, THROTTLE_ENV_VAR, Parts
+from targets.memorydb_py.processes import PASSWORD_ENV_VAR, SECRET_ENV_VAR, Parts
 from targets.memorydb_py.slots.ownership import format_slot_ranges
 from targets.memorydb_py.snapshots.object_store import (
     DirectoryObjectStore,
@@ -37,7 +37,7 @@ from targets.memorydb_py.snapshots.object_store import (
     serve_objects,
 )
 from targets.memorydb_py.snapshots.snapshotter import SnapshotSettings
-from targets.memorydb_py.thresholds import DEFAULTS, DEFINITIONS
+from targets.memorydb_py.thresholds import DEFINITIONS
 from targets.memorydb_py.topology import TopologyMonitor
 
 # Each process is specified twice: by the coroutine that a simulation runs, and by the command line
@@ -89,8 +89,7 @@ class ProcessSpecs:
         self._env = env
         self._parts = parts
         self._users = configuration.users
-        # Release 0.5 accepts `append-bytes` only as a flag of an AZ.
-        self._user_options = {n: v for n, v in configuration.given.items() if n != "append-bytes"}
+        self._user_options = configuration.given
         self._snapshot_interval = configuration.snapshots
         self._throttled = configuration.throttled
         self._azs = azs
@@ -153,7 +152,9 @@ class ProcessSpecs:
         argv = self._common_argv("snapshotter", SNAPSHOTTER, nearest_azs) + self._shard_args()
         argv += ["--every", str(self._snapshot_interval), "--option", f"engine-version={version}"]
         argv += self._threshold_args()
-        env = self._secret_env() | ({THROTTLE_ENV_VAR: "1"} if self._throttled else {})
+        if self._throttled:
+            argv.append("--throttle")
+        env = self._secret_env()
         return ProcessSpec(name=SNAPSHOTTER, node=node, argv=argv, main=main, env=env)
 
     def _object_store_spec(self) -> ProcessSpec:
@@ -180,8 +181,6 @@ class ProcessSpecs:
 
         argv = self._common_argv("az", name, [name, *(az for az in self._azs if az != name)])
         argv += self._shard_args() + self._threshold_args()
-        if self._parts.append_bytes != DEFAULTS.append_bytes:  # earlier releases lack the flag
-            argv += ["--append-bytes", str(self._parts.append_bytes)]
         if create:
             argv.append("--create")
         node = self._env.processes[name]
@@ -254,8 +253,7 @@ class ProcessSpecs:
         argv = []
         for name, definition in DEFINITIONS.items():
             value = getattr(self.settings.thresholds, name.replace("-", "_"))
-            is_derived = value != definition.default and name != "append-bytes"
-            if name in self._user_options or is_derived:
+            if name in self._user_options or value != definition.default:
                 argv += ["--option", f"{name}={value}"]
         return argv
 

@@ -6,7 +6,6 @@ The engine and the node are imported on demand, so that an AZ starts without the
 from __future__ import annotations
 
 from collections.abc import Sequence
-from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING
 
@@ -28,8 +27,6 @@ if TYPE_CHECKING:
 # Environment variables of real processes.
 PASSWORD_ENV_VAR = "HARNESS_PASSWORD"  # the password that clients must send
 SECRET_ENV_VAR = "HARNESS_LOG_SECRET"  # the shared secret of the log
-# Marks --every as the harness's default. A flag would fail on remote hosts that have release 0.5.
-THROTTLE_ENV_VAR = "HARNESS_THROTTLE_SNAPSHOTS"
 
 
 class Parts:
@@ -42,15 +39,6 @@ class Parts:
     secret = b""
     thresholds = DEFAULTS
     inspector: Inspector | None = None
-
-    @property
-    def append_bytes(self) -> int:
-        """The threshold `append-bytes`."""
-        return self.thresholds.append_bytes
-
-    @append_bytes.setter
-    def append_bytes(self, size: int) -> None:
-        self.thresholds = replace(self.thresholds, append_bytes=size)
 
     def engine(self, host: Host) -> Engine:
         """Return a new, empty engine for a node, the snapshotter or the audit."""

@@ -44,9 +44,7 @@ end)
 def build_script(commands: Sequence[Sequence[Any]], how: str | None = None) -> str:
     """Return a Lua script that executes the commands, taking their arguments from ARGV.
 
-    The script has no loop, because earlier releases of the reference MemoryDB take a long lease for
-    any loop. There is therefore one script for each sequence of command lengths, and servers cache
-    them all.
+    There is one script for each sequence of command lengths, and servers cache them all.
 
     Args:
         how: One of `VARIANTS`. Unless it is None, the first command must be a write.

@@ -14,7 +14,6 @@ from targets.memorydb_py.arguments import parse_arguments
 from targets.memorydb_py.configuration import OPTION_DESCRIPTIONS
 from targets.memorydb_py.log.store import Store
 from targets.memorydb_py.node.settings import Settings
-from targets.memorydb_py.processes import Parts
 from targets.memorydb_py.target import MemoryDB
 from targets.memorydb_py.thresholds import DEFAULTS, DEFINITIONS, SMALL_VALUES, Thresholds
 from tests.support.exploration import random_for, seeds
@@ -142,12 +141,6 @@ def test_thresholds_are_suggested_but_not_listed() -> None:
         Settings.parse({"segment-byte": "1"})
     with pytest.raises(ValueError, match=r"choose from: (?!.*segment-bytes)"):
         Settings.parse({"xyz": "1"})
-
-
-def test_append_bytes_remains_an_attribute_of_the_parts() -> None:
-    parts = Parts()
-    parts.append_bytes = 1
-    assert (parts.append_bytes, parts.thresholds) == (1, Thresholds(append_bytes=1))
 
 
 @pytest.mark.system

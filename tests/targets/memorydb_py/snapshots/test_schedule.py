@@ -84,6 +84,7 @@ def test_only_the_default_interval_is_throttled(is_set: bool) -> None:
     argv = "snapshotter --name s --listen 127.0.0.1:1 --az a=127.0.0.1:2 --dir d --snapshots s"
     given = parse_arguments((argv + " --every 100000" * is_set).split())
     assert (given.every, given.throttled) == (100_000, not is_set)
+    assert parse_arguments(f"{argv} --every 1000 --throttle".split()).throttled
     options = TargetOptions(options={"snapshots": "1000"} if is_set else {})
     assert parse_configuration(options, nodes=1).throttled != is_set
 
