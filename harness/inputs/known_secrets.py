@@ -129,7 +129,8 @@ def _is_distinctive(secret: str) -> bool:
 @cache
 def _definitions() -> str:
     """Return the tables of checks and violations, by whose ids stored results are read."""
-    tables = Path(__file__).parents[1].glob("violations/*.toml")
+    package = Path(__file__).parents[1]
+    tables = [*package.glob("violations/*.toml"), *package.glob("plugins/*/*.toml")]
     return "".join(path.read_text(encoding="utf-8") for path in tables)
 
 
