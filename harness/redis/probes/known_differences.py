@@ -4,7 +4,6 @@ A known bug explains a difference only in the affected versions, only in the par
 affects and, if the commands are known, only after the responsible command.
 """
 
-import dataclasses
 import functools
 import re
 from collections.abc import Callable, Mapping, Sequence, Set
@@ -16,7 +15,6 @@ from harness.redis import known_bugs
 from harness.redis.known_bugs import KNOWN_BUGS, RELATIVE_TTL, Comparison, KnownBug
 from harness.redis.probes.state import Part, StateDifference
 from harness.redis.probes.state_reader import as_text
-from harness.redis.track_record import HPERSIST_AFTER_EXPIRY
 from harness.redis.version import Version
 
 Commands = Sequence[Sequence[Any]]
@@ -24,17 +22,6 @@ Commands = Sequence[Sequence[Any]]
 AOF_PATHS: Final[tuple[Comparison, ...]] = ("aof", "rdb", "aof-rewrite")
 # These follow from the design of Redis 6, so no choice of commands avoids them.
 VERSION_LIMITS: Final = (RELATIVE_TTL, known_bugs.ESTIMATED_COUNTERS)
-# The bugs of AOF rewrites, with the commands that create the states which they mishandle.
-_REWRITE_BUGS: Final = (
-    dataclasses.replace(known_bugs.XSETID_BELOW_DELETED_ID, commands=("XSETID",)),
-    dataclasses.replace(
-        known_bugs.DELETED_PENDING_ENTRY,
-        commands=("XREADGROUP", "XCLAIM"),
-        trigger=lambda command, _: (
-            "FORCE" in command or ("GROUP" in command and "NOACK" not in command)
-        ),
-    ),
-)
 
 
 def _explains(
@@ -45,7 +32,7 @@ def _explains(
     if not bug.commands or sent is None:
         return True
     # The command may name another key, because RENAME and COPY carry a difference along.
-    part = _upper(part)
+    part = upper_case(part)
     return any(bug.is_triggered_by(each, part) for each in sent)
 
 
@@ -54,11 +41,11 @@ def _stream_id(id: str) -> tuple[int, ...]:
 
 
 @functools.lru_cache(maxsize=1024)
-def _name(argument: str | bytes) -> str:
+def command_name(argument: str | bytes) -> str:
     return as_text(argument).upper()
 
 
-def _upper(arguments: Sequence[Any]) -> Part:
+def upper_case(arguments: Sequence[Any]) -> Part:
     return tuple(as_text(each).upper() for each in arguments)
 
 
@@ -125,7 +112,7 @@ _SHAPES: Final[Mapping[KnownBug, Callable[[StateDifference, Part], bool]]] = {
 
 
 @functools.cache
-def _known_in(version: str) -> list[KnownBug]:
+def known_in(version: str) -> list[KnownBug]:
     bugs = [known for known in KNOWN_BUGS if set(known.comparisons) - {"model"}]
     if not version:  # INFO is not permitted; late expiry is too harmful to excuse on suspicion
         # Avoiding whole commands for the sake of Kvrocks would leave too much untested.
@@ -145,11 +132,15 @@ def excuse(
     """
     candidates = [
         known
-        for known in _known_in(version)
+        for known in known_in(version)
         if comparison in known.comparisons and difference.aspect in known.aspects
     ]
     names = {name for known in candidates for name in known.commands}
-    sent = None if commands is None else {_upper(c) for c in commands if _name(c[0]) in names}
+    sent = (
+        None
+        if commands is None
+        else {upper_case(c) for c in commands if command_name(c[0]) in names}
+    )
     found = None
     for part in difference.parts:
         found = next((k for k in candidates if _explains(k, difference, part, sent)), None)
@@ -164,33 +155,3 @@ def why_unverified(label: str) -> str:
         f"a difference resembles the known bug {label}, but it cannot be excused because the "
         "server's version is unknown; let INFO server report the version"
     )
-
-
-def to_avoid(command: Sequence[Any], version: str) -> KnownBug | None:
-    """Return the known bug that a command may trigger, if no narrow excuse covers its effect."""
-    name = _name(command[0])
-    for known in _known_in(version):
-        if name in known.commands and not known.aspects and known.is_triggered_by(_upper(command)):
-            return known
-    return None
-
-
-def avoidable_divergences(version: Version, *, has_preamble: bool = True) -> list[KnownBug]:
-    """Return the known bugs of a version by which some commands make parts of a copy differ.
-
-    Args:
-        has_preamble: Whether a rewritten AOF begins with a snapshot instead of commands.
-    """
-    bugs = [b for b in KNOWN_BUGS if b.commands and b.aspects and "replica" in b.comparisons]
-    bugs += [HPERSIST_AFTER_EXPIRY, *(() if has_preamble else _REWRITE_BUGS)]
-    return [bug for bug in bugs if bug.affects(version)]
-
-
-def reply_bugs(command: Sequence[Any], version: str) -> list[KnownBug]:
-    """Return the known bugs of a version that can give a command a wrong reply or effect."""
-    words, parsed = _upper(command), Version.parse(version)
-    return [
-        bug
-        for bug in KNOWN_BUGS
-        if "model" in bug.comparisons and bug.is_triggered_by(words) and bug.affects(parsed)
-    ]

@@ -7,9 +7,9 @@ import pytest
 
 from harness.plugins.fuzzers.commands.generator import LONG_TTLS, CommandGenerator
 from harness.plugins.fuzzers.commands.workload import KEYS_PER_GROUP
+from harness.plugins.fuzzers.known_triggers import avoidable_divergences
 from harness.plugins.fuzzers.server_info import model_of, modelled_commands
 from harness.redis.known_bugs import EMPTY_READ_CONSUMER, NEGATIVE_LIMIT_OFFSET
-from harness.redis.probes.known_differences import avoidable_divergences
 from targets.engine.models.excluded_commands import avoided_bugs
 
 KEYS = [f"k{i}" for i in range(KEYS_PER_GROUP)]

@@ -7,9 +7,10 @@ from pathlib import Path
 import pytest
 
 from harness.inputs.credentials import Credentials
+from harness.plugins.fuzzers.known_triggers import to_avoid
 from harness.redis.client import RedisConnection
 from harness.redis.known_bugs import KNOWN_BUGS, Comparison
-from harness.redis.probes.known_differences import excuse, to_avoid
+from harness.redis.probes.known_differences import excuse
 from harness.redis.probes.state import StateDifference, differences
 from harness.redis.probes.state_reader import StateReader
 from harness.redis.version import Version

@@ -53,6 +53,7 @@ from harness.plugins.fuzzers.commands.watch import (
     send_watched,
 )
 from harness.plugins.fuzzers.generation.values import STRING_KINDS, chance, pick
+from harness.plugins.fuzzers.known_triggers import avoidable_divergences
 from harness.plugins.fuzzers.server_info import (
     expected_commands,
     has_aof_preamble,
@@ -72,7 +73,6 @@ from harness.redis.client import (
 from harness.redis.client.support import is_declared_definite, is_missing
 from harness.redis.command_table import blocking_wait_s, changed_data
 from harness.redis.known_bugs import KnownBug
-from harness.redis.probes.known_differences import avoidable_divergences
 from harness.redis.requirements import WATCHING, UsesCommands
 from harness.workloads.base import WorkloadOptions, retry_until_ok
 from harness.workloads.keyed import KeyedWorkload

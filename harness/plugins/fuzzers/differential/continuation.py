@@ -27,7 +27,7 @@ from harness.plugins.fuzzers.differential.reply_rules import (
     is_specified,
 )
 from harness.plugins.fuzzers.differential.rounds import HLL_THRESHOLD, Source
-from harness.redis.probes.known_differences import reply_bugs
+from harness.plugins.fuzzers.known_triggers import reply_bugs
 from harness.redis.probes.state import FIELD_EXPIRY, ServerState, StateDifference, differences
 from harness.redis.resp import Command, Tree
 

@@ -34,10 +34,10 @@ from harness.plugins.fuzzers.differential.reply_rules import (
     keys_of,
     population_read,
 )
+from harness.plugins.fuzzers.known_triggers import reply_bugs
 from harness.plugins.fuzzers.server_info import loop_ms, model_of
 from harness.redis.command_table import COMMANDS, WHOLE_KEY_READS
 from harness.redis.known_bugs import EXPIRED_FIELD_COUNTED, SORT_AFTER_UNDERFLOW, KnownBug
-from harness.redis.probes.known_differences import reply_bugs
 from harness.redis.resp import Command, Tree, encode_tree
 from harness.redis.version import Version
 

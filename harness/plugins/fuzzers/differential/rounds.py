@@ -23,8 +23,9 @@ from harness.plugins.fuzzers.differential.generation import Command, Grammar, Ro
 from harness.plugins.fuzzers.differential.generation.settings import choose_settings
 from harness.plugins.fuzzers.differential.replies import ReplyTotals
 from harness.plugins.fuzzers.differential.reply_rules import UNSPECIFIED
+from harness.plugins.fuzzers.known_triggers import to_avoid
 from harness.redis.command_table import COMMANDS
-from harness.redis.probes.known_differences import to_avoid, why_unverified
+from harness.redis.probes.known_differences import why_unverified
 from harness.redis.probes.state import FUNCTIONS_DB
 
 BATCH_STEPS: Final = (10, 30, 40, 60)

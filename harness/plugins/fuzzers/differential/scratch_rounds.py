@@ -14,7 +14,7 @@ from harness.plugins.fuzzers.differential.generation.round import kinds_of
 from harness.plugins.fuzzers.differential.rounds import RoundPlan, Source, reply_round
 from harness.plugins.fuzzers.differential.signals import SUPPRESSED
 from harness.plugins.fuzzers.differential.trials import Trials
-from harness.redis.probes.known_differences import to_avoid
+from harness.plugins.fuzzers.known_triggers import to_avoid
 
 SIGNALS: Final = ("signals",)
 # The final comparisons of successive rounds. The AOF is replayed before another reload changes it.

@@ -26,8 +26,8 @@ from harness.plugins.fuzzers.differential.reply_rules import UNSPECIFIED, is_spe
 from harness.plugins.fuzzers.differential.rounds import PAUSES, Source
 from harness.plugins.fuzzers.differential.sweep_plan import Part
 from harness.plugins.fuzzers.differential.trials import Trials
+from harness.plugins.fuzzers.known_triggers import to_avoid
 from harness.redis.command_table import COMMANDS
-from harness.redis.probes.known_differences import to_avoid
 
 BATCH_CASES: Final = 2000
 MAX_FAILURES: Final = 3  # of one command, because each failure costs a restart
