@@ -20,6 +20,7 @@ from hypothesis import HealthCheck, settings
 from harness.errors import UsageError
 from harness.inputs import known_secrets
 from harness.redis.binaries import VARIABLE, find_server, installed_servers, version_of
+from tests.support import dockerd
 from tests.support.exploration import EXPLORING, SEED, amount
 from tests.support.tiers import forbid_in_unit_tests
 
@@ -293,3 +294,17 @@ def browser(tmp_path_factory: pytest.TempPathFactory) -> Iterator[webdriver.Chro
     chrome = webdriver.Chrome(options, webdriver.ChromeService(str(driver)))
     yield chrome
     chrome.quit()
+
+
+@pytest.fixture(scope="session")
+def running_engine(tmp_path_factory: pytest.TempPathFactory) -> Iterator[dockerd.Engine]:
+    skip_unless_available(dockerd.unavailable_reason() is None, str(dockerd.unavailable_reason()))
+    with dockerd.docker_engine(tmp_path_factory.mktemp("docker")) as started:
+        yield started
+
+
+@pytest.fixture
+def engine(running_engine: dockerd.Engine) -> Iterator[dockerd.Engine]:
+    """A Docker engine, without the containers of other tests."""
+    yield running_engine
+    running_engine.remove_all()

@@ -29,7 +29,6 @@ STOPPED_STATES: Final = ("T", "t")
 MAX_SCANS: Final = 100  # bounds the race with a process that keeps forking
 MAX_STAT_BYTES: Final = 4096  # /proc/PID/stat has 52 numbers and a short name
 _PR_SET_PDEATHSIG: Final = 1
-_PF_FORKNOEXEC: Final = 0x40
 _HAS_PROC: Final = sys.platform == "linux" and os.path.exists("/proc/self/stat")
 
 
@@ -41,14 +40,12 @@ class Status(NamedTuple):
         parent: The parent's pid.
         session: The session id.
         started: The start time, in clock ticks since boot; without /proc, in seconds since 1970.
-        is_fork: Whether the process still runs its parent's program; False without /proc.
     """
 
     state: str
     parent: int = 0
     session: int = 0
     started: int = 0
-    is_fork: bool = False
 
 
 def new_marker() -> int:
@@ -192,8 +189,7 @@ def status(pid: int) -> Status | None:
     # A zombie main thread counts as alive while other threads still hold the files and ports.
     if state in ("Z", "X") and threads <= 1:
         return None
-    is_fork = bool(int(fields[6]) & _PF_FORKNOEXEC)
-    return Status(state, int(fields[1]), int(fields[3]), started=int(fields[19]), is_fork=is_fork)
+    return Status(state, int(fields[1]), int(fields[3]), started=int(fields[19]))
 
 
 def _list_with_ps(*selection: str) -> dict[int, Status]:

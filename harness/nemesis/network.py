@@ -52,9 +52,8 @@ WAY = Parameter(
     optional=True,
 )
 # Extends an injection of `half-open` to the connections of applications.
-_FOR_APPLICATIONS = Group[Callable[[System[Any, Any], Arguments, Injection], Awaitable[Injection]]](
-    "harness.application_faults"
-)
+type _Extension = Callable[[System[Any, Any], Arguments, Injection], Awaitable[Injection]]
+_FOR_APPLICATIONS = Group[_Extension]("harness.application_faults")
 
 
 def links_of(system: System[Any, Any], process: str, way: Way = "both") -> Links:
@@ -312,7 +311,8 @@ class HalfOpen(LinkFault):
         if not isinstance(system.env, CanMoveEndpoint) or not system.env.admits:
             return blocked
         async with rolled_back_on_failure(blocked):
-            return await load(_FOR_APPLICATIONS, "half-open")(system, arguments, blocked)
+            extend: _Extension = load(_FOR_APPLICATIONS, "half-open")
+            return await extend(system, arguments, blocked)
 
     def limitation(self, system: System[Any, Any], node: str) -> str | None:
         """Return a note for the history if only client links can be blocked, else None."""

@@ -17,7 +17,7 @@ from harness.errors import UsageError
 from harness.running.execution import driving
 from tests.conftest import skip_unless_available
 from tests.environments import whole_plan
-from tests.support import dockerd, hosts
+from tests.support import hosts
 from tests.support.conditions import PROGRESS
 from tests.support.environments.deployments import KUBERNETES, Deployment
 from tests.support.environments.deployments import deployment as deployment
@@ -154,20 +154,6 @@ def namespaces() -> None:
         shell.require_programs("nft", "nsenter", "ip", "tc")
     except UsageError as e:
         skip_unless_available(False, str(e))
-
-
-@pytest.fixture(scope="session")
-def running_engine(tmp_path_factory: pytest.TempPathFactory) -> Iterator[dockerd.Engine]:
-    skip_unless_available(dockerd.unavailable_reason() is None, str(dockerd.unavailable_reason()))
-    with dockerd.docker_engine(tmp_path_factory.mktemp("docker")) as started:
-        yield started
-
-
-@pytest.fixture
-def engine(running_engine: dockerd.Engine) -> Iterator[dockerd.Engine]:
-    """A Docker engine, without the containers of other tests."""
-    yield running_engine
-    running_engine.remove_all()
 
 
 @pytest.fixture(scope="session")

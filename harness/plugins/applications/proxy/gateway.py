@@ -30,6 +30,7 @@ class ApplicationGateway(Gateway):
         self._parses_traffic = True
         self._shared_ports: dict[str, int] = {}  # by process
         self.trusted = env.given.run_dir.absolute() / "tls" if tls else None
+        self.hosts_file = env.gateway.hosts_file  # a fixture calls `admit` a second time
         self.has_server_commands = False  # whether the proxy's command table came from a server
         env.proxy.module = SERVER_MODULE
         # Applications all connect through the links of the first client host. Drop the other client

@@ -25,6 +25,7 @@ from harness.environments.process_tree import status
 
 MAX_LISTED_PROCESSES: Final = 3  # on each side, so that a split fits into a line of the history
 MAX_NAME_CHARS: Final = 60
+_PF_FORKNOEXEC: Final = 0x40  # from <linux/sched.h>
 _INTERPRETER: Final = re.compile(r"python|pypy|node|bun|deno|ruby|perl|php|java|bash")
 
 
@@ -132,12 +133,12 @@ class Sides:
         self._forget_exited()
         try:
             command = (PROC / str(pid) / "cmdline").read_bytes()
-            program = _program(pid, command)
-        except OSError:
+            program, is_fork = _program(pid, command), _is_fork(pid)
+        except OSError, IndexError:  # it exited before or during a read
             return None
         if (found := status(pid)) is None:
             return None
-        origin = found.parent if found.is_fork and found.parent in self._connected else None
+        origin = found.parent if is_fork and found.parent in self._connected else None
         process = AppProcess(pid, program, command, found.started, origin)
         self._connected[pid], self._has_identified = process, True
         if self._splits:
@@ -225,6 +226,12 @@ def socket_link(accepted: socket) -> str:
     except OSError:  # the connection was reset, or this system has no /proc
         return ""
     return f"socket:[{inode}]" if inode else ""
+
+
+def _is_fork(pid: int) -> bool:
+    """Return whether a process still runs its parent's program."""
+    fields = (PROC / str(pid) / "stat").read_bytes().rpartition(b")")[2].split()
+    return bool(int(fields[6]) & _PF_FORKNOEXEC)
 
 
 def _program(pid: int, command: bytes) -> str:

@@ -14,6 +14,7 @@ from harness.environments.docker.containers import COMPOSE_PROJECT, COMPOSE_SERV
 from harness.history.schema.reasons import Reason
 from harness.redis.binaries import find_server
 from tests.environments.conftest import NO_STARTUP_WAIT, Refused, RunResult, harness
+from tests.environments.conftest import refused as refused
 from tests.support.conditions import wait_until
 from tests.support.dockerd import Engine
 from tests.support.environments.compose import server_command, start_sentinel_project
