@@ -20,8 +20,8 @@ from harness.plugins.applications.confirmation.stored_run import (
     redact_long_values,
 )
 from harness.plugins.applications.drivers import command_of
+from harness.plugins.applications.proxy.endpoint_kind import name_endpoint
 from harness.plugins.applications.recording.frames import TRAFFIC
-from harness.plugins.applications.running.endpoint_kind import name_endpoint
 from harness.plugins.applications.running.phases import RecordingWorkload
 from harness.plugins.applications.workload import DriverWorkload
 from harness.registry import did_you_mean

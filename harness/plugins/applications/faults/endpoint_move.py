@@ -22,7 +22,7 @@ from harness.plugins.applications.faults.requirement import (
     EXAMPLE_OPTIONS,
     is_only_listed,
 )
-from harness.plugins.applications.running.endpoint_kind import has_endpoint
+from harness.plugins.applications.proxy.endpoint_kind import has_endpoint
 from harness.redis.faults.admin_commands import ServerFailover
 from harness.wording.sentences import FaultSentence
 

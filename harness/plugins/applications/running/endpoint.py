@@ -20,7 +20,7 @@ from typing import TYPE_CHECKING, Final
 from harness.db import Database
 from harness.environments.protocol import CanMoveEndpoint, ServesApplications
 from harness.errors import EnvironmentFailed
-from harness.plugins.applications.running.endpoint_kind import (
+from harness.plugins.applications.proxy.endpoint_kind import (
     follows_without_reset,
     needs_fixed_address,
 )
