@@ -58,13 +58,6 @@ class MicroOperation(NamedTuple):
     value: int | list[int] | None
 
 
-class GeneratedCommand(NamedTuple):
-    """A command of the workload `commands`. A `watched` operation nests commands in `args`."""
-
-    args: list[str]
-    reply: object
-
-
 def key_of(op: Op | Pair) -> int:
     key: int = op.value[0]
     return key
@@ -143,7 +136,3 @@ def entries_by_consumer(read: Op | Pair) -> list[tuple[str, list[int]]]:
 def payload_of(op: Op | Pair) -> object:
     """Return a request or result whose type varies, and which the caller must narrow."""
     return op.value[1]
-
-
-def generated_command_of(op: Op | Pair) -> GeneratedCommand:
-    return GeneratedCommand(*op.value[1][:2])

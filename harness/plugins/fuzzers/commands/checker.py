@@ -2,7 +2,7 @@
 
 from collections.abc import Callable, Hashable, Iterable, Iterator, Sequence
 from functools import partial
-from typing import Any, Protocol
+from typing import Any, NamedTuple, Protocol
 
 from harness.checkers.datatypes.expiry import (
     ClockErrors,
@@ -17,7 +17,7 @@ from harness.history.operations import Op, Pair
 from harness.history.recorded import Recorded
 from harness.history.results import StrictResult
 from harness.history.schema.exemptions import REPLY, Excuse, exempt, with_exemptions
-from harness.history.values.keyed_values import generated_command_of, key_of, payload_of
+from harness.history.values.keyed_values import key_of, payload_of
 from harness.models.base import Model
 from harness.plugins.fuzzers.commands.reply_causes import with_causes
 from harness.plugins.fuzzers.commands.tainted_keys import without_tainted
@@ -36,6 +36,17 @@ UNEXPLAINED = TYPES["unexplained-reply"]
 # Each step of the search executes a command in Python, in about 0.3 ms. Without a limit on steps,
 # 30 indeterminate writes to one key group kept the check of a 9 s run busy for over 7 minutes.
 MIN_STEPS, STEPS_PER_OPERATION = 100_000, 64
+
+
+class GeneratedCommand(NamedTuple):
+    """A command of the workload `commands`. A `watched` operation nests commands in `args`."""
+
+    args: list[str]
+    reply: object
+
+
+def generated_command_of(op: Op | Pair) -> GeneratedCommand:
+    return GeneratedCommand(*op.value[1][:2])
 
 
 class ServerModel(Model, Protocol):

@@ -29,13 +29,14 @@ from harness.generators import (
 from harness.history.columns import freeze
 from harness.history.operations import Op
 from harness.history.recorded import Recorded
-from harness.history.values.keyed_values import generated_command_of, key_of, payload_of
+from harness.history.values.keyed_values import key_of, payload_of
 from harness.plugins.fuzzers.commands.checker import (
     SILENT_COMMAND,
     LinearizableCommands,
     UnexplainedReplies,
     count_command_effects,
     error_in,
+    generated_command_of,
 )
 from harness.plugins.fuzzers.commands.generator import (
     DRAINING_STAGES,
