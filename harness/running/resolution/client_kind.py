@@ -15,7 +15,7 @@ from harness.environments.protocol import Environment
 from harness.errors import UsageError
 from harness.history.operations import Op
 from harness.nemesis.protocol import Fault
-from harness.registry import Group, load
+from harness.registry import Group, load, names
 from harness.results import Run
 from harness.spec import Spec
 from harness.workloads.base import Workload, WorkloadOptions
@@ -115,4 +115,10 @@ CLIENT_KINDS = Group[type[ClientKind]]("harness.clients")
 
 def client_kind(spec: Spec) -> ClientKind:
     """Return the clients of a spec. Raises `UsageError` if their plug-in is absent."""
-    return (load(CLIENT_KINDS, spec.client_kind) if spec.client_kind else ClientKind)(spec)
+    if spec.client_kind is None:
+        return ClientKind(spec)
+    if spec.client_kind not in names(CLIENT_KINDS):
+        raise UsageError(
+            f"this run needs the plug-in for {spec.client_kind}s, which is not installed"
+        )
+    return load(CLIENT_KINDS, spec.client_kind)(spec)
