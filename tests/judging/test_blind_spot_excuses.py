@@ -6,6 +6,8 @@ from harness.checkers.verdict import Verdict
 from harness.history.event_types.observations import BlindSpot, Stall, StallsSeen
 from harness.history.results import StrictResult
 from harness.history.schema.reasons import Reason
+from harness.plugins.applications.checking.result import with_application_result
+from harness.spec import Spec
 from tests.support.history_builders import MS
 from tests.support.judged_runs import ELEMENTS, INVALID, UNKNOWN, VALID, set_run
 from tests.support.replicated_runs import compare_replicas, decided, judge_with, returning
@@ -93,6 +95,7 @@ def test_an_applications_check_is_unknown_without_changing_the_verdict():
     passed = Verdict(valid=True, why="", judged=False, of_application=True)
     checker = returning(passed, relies_on=[ONLY_MINE])
     results = judge_with(run_without(ONLY_MINE), {"mine": checker})
+    results = with_application_result(results, Spec())
     assert (decided(results), results.application.result) == ((VALID,), "unknown")
 
 

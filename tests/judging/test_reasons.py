@@ -20,6 +20,7 @@ from harness.history.schema.reasons import Reason
 from harness.history.schema.requirements import Requirements
 from harness.judging import judge
 from harness.judging.principal import with_principal_results
+from harness.plugins.applications.history.application import TrafficSeen
 from harness.report.advice import advice
 from harness.results import Run
 from tests.stored.make_runs import ARCHIVE
@@ -149,7 +150,7 @@ def test_evictions_excuse_the_strict_result_of_a_data_check(valid) -> None:
 def test_evictions_do_not_excuse_the_checks_of_an_application() -> None:
     seen = (
         events.Evicted(node="n1", keys=9, policy="allkeys-lru"),
-        events.TrafficSeen(connections=1, commands=1),
+        TrafficSeen(connections=1, commands=1),
     )
     ops = [op for n, each in enumerate(seen) for op in events.operations(each, None, 2 * n, 0)]
     checks = {"data": Verdict(valid=False, why="")}

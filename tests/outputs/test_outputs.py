@@ -1,5 +1,6 @@
 """The complete outputs of stored runs equal their reviewed snapshots; see tests/README.md."""
 
+import dataclasses
 from pathlib import Path
 
 import pytest
@@ -156,7 +157,9 @@ def test_a_row_omits_only_the_whole_clauses_that_the_headline_states(why, expect
 )
 def test_a_pass_states_the_traffic_that_it_does_not_cover(evidence, is_stated, finished, capsys):
     check = Verdict(valid=True, why="its reason", evidence=evidence)
-    output = output_with(finished["valid"], check, capsys, name="judged-keys")
+    run = finished["valid"]
+    record = replace(run.record, spec=replace(run.record.spec, workload="application"))
+    output = output_with(dataclasses.replace(run, record=record), check, capsys, name="judged-keys")
     assert ("  tested    its reason\n" in output) is is_stated
 
 
