@@ -9,13 +9,13 @@ from harness.history.results import PrincipalResult, Results, Scope
 from harness.judging.limits import lack_of_failovers
 from harness.printing import command_line, display_path
 from harness.report.advice import (
-    Advice,
     failover_step,
     minimization_advice,
     next_step,
     zero_tail_advice,
 )
 from harness.verdicts import FAILED
+from harness.wording.advice import Advice
 from harness.wording.conclusion import Conclusion, conclude
 from harness.wording.sentences import format_count
 
