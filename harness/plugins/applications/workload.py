@@ -153,9 +153,13 @@ class Application(UsesCommands):
         }
 
     def with_own_checkers(self, common: Mapping[str, Checker], spec: Spec, /) -> dict[str, Checker]:
-        checkers = [*common.items(), ("application", ExitCode(spec.repeat_s))]
-        checkers.insert([*common].index("slots"), ("others", UnrecordedTraffic()))
-        return dict(checkers)
+        items, position = [*common.items()], [*common].index("slots")
+        return {
+            **dict(items[:position]),
+            "others": UnrecordedTraffic(),
+            **dict(items[position:]),
+            "application": ExitCode(spec.repeat_s),
+        }
 
     def with_own_result(self, results: Results, spec: Spec, /) -> Results:
         return with_application_result(results, spec)
