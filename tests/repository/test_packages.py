@@ -12,7 +12,7 @@ import pytest
 
 ROOT = Path(__file__).resolve().parents[2]
 SUFFIXES = {".py", ".js", ".mjs", ".pyi", ".typed", ".css", ".j2", ".toml", ".md", ".so"}
-SOURCES = SUFFIXES - {".md", ".so"} | {".c", ".h", ".hpp", ".cpp", ".ts", ".json"}
+SOURCES = SUFFIXES - {".md", ".so"} | {".c", ".h", ".hpp", ".cpp", ".json"}
 TOP_FILES = {
     "CHANGELOG.md",
     "CMakeLists.txt",

@@ -11,7 +11,8 @@ from msgspec import inspect as types
 
 from harness.report.data import Document
 
-OUTPUT_FILE = Path(__file__).resolve().parents[2] / "harness/report/viewer/document.d.ts"
+# Not among the sources, because the tests fail if a file appears there while they run.
+OUTPUT_FILE = Path(__file__).resolve().parents[2] / "build/document.d.ts"
 HEAD = """\
 // The document that a page shows, as harness/report/data.py computes it.
 // Written by `python -m tests.support.viewer_types`.
@@ -65,4 +66,5 @@ def _typescript_type(type: types.Type, found: dict[str, str]) -> str:
 
 
 if __name__ == "__main__":
+    OUTPUT_FILE.parent.mkdir(exist_ok=True)
     OUTPUT_FILE.write_text(typescript_declarations(), encoding="utf-8")
