@@ -44,7 +44,10 @@ def test_only_environments_name_their_options() -> None:
     named = {
         str(path.relative_to(ROOT)): options_mentioned_in(path.read_text()) for path in outside
     }
-    assert {path: names for path, names in named.items() if names} == {}
+    assert {path: names for path, names in named.items() if names} == {
+        # An application can be a service of the database's Compose project.
+        "harness/plugins/applications/running/compose_services.py": {"compose_project"}
+    }
 
 
 @pytest.mark.parametrize(

@@ -10,7 +10,15 @@ import pytest
 from harness import registry
 
 HARNESS = Path(__file__).resolve().parents[2] / "harness"
-PACKAGES = ("account", "checkers", "history", "judging", "wording")
+PACKAGES = (
+    "account",
+    "checkers",
+    "history",
+    "judging",
+    "wording",
+    "plugins/applications/checking",
+    "plugins/applications/history",
+)
 # These interpret the histories and runs that only name their faults.
 READERS_OF_OLD_DATA = (
     "history/fault_table.py",
@@ -34,6 +42,9 @@ HOMONYMS = [
     ("judging/occasions.py", "failover", "the name of an occasion"),
     ("judging/untested_configuration.py", "restart", "the only fault that restarts at once"),
     ("judging/selection.py", "damage", "the id of a check"),
+    ("plugins/applications/checking/error_replies.py", "command", "a field of a violation"),
+    ("plugins/applications/checking/kept_writes.py", "command", "a field of an operation"),
+    ("plugins/applications/checking/kept_writes.py", "command", "a field of a count of losses"),
 ]
 
 

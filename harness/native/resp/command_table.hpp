@@ -1,4 +1,5 @@
-// The facts about commands that the proxy needs. `redis/faults/proxy_commands.py` supplies them.
+// The facts about commands that the proxy needs.
+// `plugins/applications/faults/proxy_commands.py` supplies them.
 #pragma once
 
 #include <algorithm>

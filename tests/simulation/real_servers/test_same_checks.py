@@ -72,6 +72,7 @@ READERS_OF_SIMULATED = {
     "harness/nemesis/move_slots.py": "thousands of empty slots would dominate the cost of the run",
     "harness/nemesis/user_command.py": "a user's command cannot reach a simulated server",
     "harness/redis/database.py": "only a simulation can observe global invariants",
+    "harness/plugins/applications/background/daemon.py": "refuses the environment",
     "harness/plugins/fuzzers/differential/workload.py": "refuses the workload",
     "harness/running/building/follow_ups.py": "suggests commands, and changes nothing in the run",
     "harness/running/context.py": "virtual time has no scheduling delay to measure",
