@@ -42,5 +42,10 @@ def test_a_hunt_of_simulated_servers_can_be_resumed(
         Run(run.parent).report.touch()
     assert STATE.read(hunt).simulated_server == "Redis 7.0.15"
     assert run_command(["hunt", "--resume", str(hunt), "--runs", "2", "--at-once", "1"]) == 1
-    (group,) = STATE.read(hunt).groups
-    assert (group.claim, group.times, group.replays) == ("availability", 2, True)
+    state = STATE.read(hunt)
+    (group,) = state.groups
+    assert (group.claim, group.times, group.replays) == ("availability", 1, True)
+    # The second run exceeds --max-unavailable only while the harness keeps the server down.
+    assert (state.verdicts["invalid"], state.verdicts["unknown"]) == (1, 1)
+    (unknown,) = hunt.glob("unknown/*/results.json")
+    assert "pass --max-recovery" in Run(unknown.parent).read_results().why

@@ -58,7 +58,12 @@ def check_limit(
             f"stopped, so it may exceed {allowed}: {advice}",
             Reason.NOT_RECOVERED,
         )
-    if any(excess_ns(each, each.possible) > 0 for each in outages):
+    if undecided := [each for each in outages if excess_ns(each, each.possible) > 0]:
+        if all(imposed_downtime(each, recorded) for each in undecided):
+            return unknown(
+                "the harness itself kept the only server down, and nothing shows whether the rest "
+                f"of the outage exceeded {allowed}: pass --max-recovery instead"
+            )
         advice = "increase --rate or decrease --timeout" if steady else "write or retry more often"
         return unknown(f"nothing shows whether it exceeded {allowed}: {advice}")
     if "" in writes.attempts and Shards.of(recorded).is_truncated:
