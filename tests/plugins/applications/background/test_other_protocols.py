@@ -69,15 +69,16 @@ def check_down(harness: Harness) -> None:
 
 
 def test_an_unrecorded_database_is_never_valid(harness: Harness, echo_file: Path) -> None:
-    first, second = start_database(harness, str(echo_file))["variables"]["DATABASE_NODES"].split(
-        ","
-    )
+    details = start_database(harness, str(echo_file), "--application-must-pass")
+    first, second = details["variables"]["DATABASE_NODES"].split(",")
     assert harness("fault", "kill", "n1").returncode == 0
     with pytest.raises(ConnectionError):
         echo(first, b"a")
     assert echo(second, b"b") == b"b"
     check_down(harness)
-    assert harness("check", "results/latest").returncode == 2
+    recheck = harness("check", "results/latest")
+    assert recheck.returncode == 2
+    assert "The application's result is unknown" in recheck.stdout
 
 
 def test_a_crash_of_an_unrecorded_database_is_invalid(harness: Harness, echo_file: Path) -> None:
