@@ -25,7 +25,7 @@ from harness.inputs.fault_parameters import parse_nemesis
 from harness.inputs.files import read_toml
 from harness.spec import Spec
 from harness.verdicts import UNKNOWN, worst_code
-from harness.wording.conclusion import deciding_check
+from harness.wording.conclusion import deciding_check, deciding_reason
 
 # The name of a documented bug. Its label adds a reference, which a later release may correct.
 _BUG_LABEL = re.compile(r"([\w.-]+)( \(.*\))?")
@@ -203,15 +203,7 @@ class Gate:
         known = {name: k for k, ids in matches for name in ids if claims[name].valid is False}
         clean = {n for n, claim in claims.items() if claim.valid is True and not claim.possible}
         cause = deciding_check(results, results.exit_codes(known))
-        why, headline = results.why, results.headline or results.why
-        application = results.application
-        if cause and (known or results.gate or results.error_code):
-            claim = claims[cause]
-            why, headline = f"{cause}: {claim.why}", f"{cause}: {claim.headline or claim.why}"
-            if application is not None and not claim.of_application:
-                headline += f". {application.headline}"
-        elif cause and application is not None and claims[cause].of_application:
-            why = f"{application.label}: {application.why}"
+        why, headline = deciding_reason(results, cause, has_known_failures=bool(known))
         return BaselineOutcome(
             code=worst_code(results.exit_codes(known, allow_unknown=self.allow_unknown).values()),
             why=why,

@@ -259,8 +259,7 @@ def schedule_remedy(
     length_s = cycles * math.ceil(longest_cycle_s(rest_s=rest_s, hold_s=hold_s))
     remedy = f"pass --{option} {seconds:g}s"
     changes: dict[str, Any] = {f"{option}_s": float(seconds)}
-    runs_once = spec.application is not None and spec.repeat_s is None
-    if runs_once or length_s > spec.time_limit_s:
+    if spec.runs_once or length_s > spec.time_limit_s:
         remedy += f" --{'time-limit' if spec.application is None else 'for'} {length_s}s"
         changes |= spec.lasting(float(length_s))
     if spec.plan is not None or spec.is_background or spec.storm:

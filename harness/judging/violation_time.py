@@ -220,7 +220,7 @@ def _annotation(pair: Pair, descriptions: Mapping[int, str], recorded: Recorded)
     """Return the time and a description of an operation's reply, or else of its invocation."""
     end = pair.invoke if pair.done is None or pair.type == "info" else pair.done
     node = node_of(pair) or "the database"
-    client = client_name(pair.invoke.process, traffic=recorded.is_traffic)
+    client = client_name(pair.invoke.process, recorded.naming)
     return end.time, f"{client} at {node}: {descriptions.get(pair.invoke.index, '')}"
 
 

@@ -186,8 +186,7 @@ def _changes_for_occasion(record: RunRecord, check: Verdict) -> dict[str, Any]:
     """Return the changes that give a check its occasion, with the default schedule."""
     spec, occasion = record.spec, check.occasion or "failover"
     length_s = max(MIN_LONGER_RUN_S, LimitDurations.of(spec.max_loss_s, None).rest_s * 4)
-    runs_once = spec.application is not None and spec.repeat_s is None
-    changes = spec.lasting(max(length_s, 0 if runs_once else 2 * spec.time_limit_s))
+    changes = spec.lasting(max(length_s, 0 if spec.runs_once else 2 * spec.time_limit_s))
     changes |= {"storm": False, "hold_s": None, "rest_s": None, "interval_s": None}
     if "failover" not in occasion:
         return changes | ({} if record.faults else record.follow_ups.get(Purpose.CRASH, {}))
@@ -314,11 +313,10 @@ def _longer_run_advice(record: RunRecord, results: Results) -> Iterator[Advice]:
     """Yield a longer run, if more time could provide the missing faults or operations."""
     if shortage := _shortage(record, results):
         spec = record.spec
-        # An application that runs once ends by itself, so its time limit is not worth doubling.
-        runs_once = spec.application is not None and spec.repeat_s is None
         succeeded = sum(results.tested.operations.values()) if results.tested else 0
         factor = max(2, math.ceil(REQUIRED_MARGIN * spec.require_ok / max(1, succeeded)))
-        longer = spec.lasting(max(MIN_LONGER_RUN_S, 0 if runs_once else factor * spec.time_limit_s))
+        length_s = 0 if spec.runs_once else factor * spec.time_limit_s
+        longer = spec.lasting(max(MIN_LONGER_RUN_S, length_s))
         yield from suggest(record, f"{shortage}. Try a longer run.", **longer)
 
 

@@ -44,19 +44,16 @@ def key_label(key: object) -> str:
     return key_name(key) if _naming.get() is Naming.WORKLOAD else str(key)
 
 
-def client_name(process: object, *, traffic: bool | None = None) -> str:
+def client_name(process: object, naming: Naming | None = None) -> str:
     """Return the display name of a client, such as `client 3`.
 
     A history calls a client a process, as Jepsen does. Reports avoid that word, because it could
     also mean a server process.
 
     Args:
-        traffic: Whether the history is recorded traffic, in which a client is a connection. By
-            default, the naming in use decides.
+        naming: The naming of the client's history. The default is the naming in use.
     """
-    if traffic is None:
-        traffic = _naming.get() is Naming.TRAFFIC
-    if traffic and str(process).isdecimal():
+    if (naming or _naming.get()) is Naming.TRAFFIC and str(process).isdecimal():
         return f"connection {int(str(process)) % CONNECTION_NUMBER_MODULUS}"
     return f"client {process}"
 

@@ -3,7 +3,7 @@
 from collections.abc import Sequence
 from typing import Any, Final
 
-from msgspec.structs import asdict, replace
+from msgspec.structs import replace
 
 from harness.history.limit_durations import MARGIN
 from harness.history.record import Plan, PlannedFault
@@ -11,7 +11,7 @@ from harness.nemesis.protocol import Arguments, DrawContext, Fault
 from harness.nemesis.system import System
 from harness.random_streams import stream
 from harness.running.building.fault_arguments import plan_arguments
-from harness.spec import Spec, has_known_length
+from harness.spec import Spec
 
 MIN_TRAFFIC_S, MAX_LEAD_S = 5.0, 60.0
 NOMINAL_S: Final = 0.01  # the planned duration of a request; the provider decides the real one
@@ -21,7 +21,7 @@ def traffic_before_s(spec: Spec) -> float:
     """Return how long the clients run before each request."""
     if spec.rest_s is not None:
         return spec.rest_s
-    share_s = min(spec.time_limit_s / 3, MAX_LEAD_S) if has_known_length(asdict(spec)) else 0
+    share_s = 0 if spec.runs_once else min(spec.time_limit_s / 3, MAX_LEAD_S)
     return max(MIN_TRAFFIC_S, share_s, MARGIN * (spec.max_loss_s or 0))
 
 
