@@ -812,15 +812,6 @@ class ServesApplications(Environment, Protocol):
         """The directory with the CA files that applications must trust; None without TLS."""
         ...
 
-    def admit(self, record: Path | None, *, tls: bool = False) -> None:
-        """Accept connections from applications. Call it before `open`.
-
-        Args:
-            record: The file in which to record their traffic, see `recording.frames`.
-            tls: Whether they must use TLS.
-        """
-        ...
-
     def public_address(self, process: str) -> Address:
         """Return the address at which applications reach a process."""
         ...
@@ -852,7 +843,7 @@ class CanMoveEndpoint(ServesApplications, Protocol):
 
     Attributes:
         given: The options with which the environment was created.
-        admits: Whether `admit` was called.
+        admits: Whether applications may connect.
     """
 
     given: EnvironmentOptions

@@ -21,6 +21,7 @@ from harness.plugins.applications.confirmation.stored_run import (
 )
 from harness.plugins.applications.drivers import command_of
 from harness.plugins.applications.proxy.endpoint_kind import name_endpoint
+from harness.plugins.applications.proxy.gateway import admit_applications
 from harness.plugins.applications.recording.frames import TRAFFIC
 from harness.plugins.applications.running.phases import RecordingWorkload
 from harness.plugins.applications.workload import DriverWorkload
@@ -71,7 +72,7 @@ class RecordedPrograms(ClientKind):
                 f"--env {env.name} cannot be used with external client programs, because they "
                 "cannot connect to its servers; use --env local"
             )
-        env.admit(folder / TRAFFIC, tls=self.spec.tls)
+        admit_applications(env, folder / TRAFFIC, tls=self.spec.tls)
 
     def prepare_target(self, env: Environment, target: Database) -> None:
         if self.spec.dns_ttl_s is not None:

@@ -10,6 +10,8 @@ from harness.history.recorded import Recorded
 from harness.history.results import EXIT_CODE_CHECK, TIME_TO_RECOVER, Results, Verdict
 from harness.judging.briefs import describe_longest_outage
 from harness.plugins.applications.report.account import lost_writes
+from harness.plugins.applications.report.sections import complete, sections
+from harness.report.data import Document, OwnSections
 from harness.verdicts import FAILED
 from harness.wording.advice import Advice, suggest
 from harness.wording.check_reasons import reason_of
@@ -91,6 +93,12 @@ class ApplicationWording(Wording):
         if own and own.isdisjoint(results.required_checks):
             text = f"Let the {application.subject}'s result decide the exit code too."
             yield from suggest(record, text, application_must_pass=True)
+
+    def complete(self, report: Document, results: Results, /) -> Document:
+        return complete(report, results)
+
+    def sections(self, report: Document, /) -> OwnSections:
+        return sections(report)
 
     def terminal_lines(self, results: Results) -> TerminalLines:
         program, checks = self.spec.application, results.gated_claims

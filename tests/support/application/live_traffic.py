@@ -10,6 +10,7 @@ from redis.asyncio import Redis, RedisCluster, Sentinel
 
 from harness.environments.protocol import ServesApplications
 from harness.plugins.applications.faults.proxy_commands import send_command_table
+from harness.plugins.applications.proxy.gateway import admit_applications
 from harness.plugins.applications.recording import frames
 from harness.plugins.applications.recording.frames import Frame
 from harness.running.building.assembly import assemble
@@ -35,7 +36,7 @@ def record_application(folder: Path, spec: Spec, application: Application) -> li
     async def main() -> None:
         parts = assemble(spec, folder)
         assert isinstance(parts.env, ServesApplications)
-        parts.env.admit(file, tls=spec.tls)
+        admit_applications(parts.env, file, tls=spec.tls)
         await parts.env.open()
         try:
             await parts.target.start()

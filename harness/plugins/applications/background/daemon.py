@@ -45,6 +45,7 @@ from harness.plugins.applications.background.state_file import (
     clean_up_killed,
 )
 from harness.plugins.applications.proxy.faults import watch_application
+from harness.plugins.applications.proxy.gateway import admit_applications
 from harness.plugins.applications.running.consent import protect_from_requests
 from harness.plugins.applications.running.phases import RecordingWorkload, recording_phases
 from harness.printing import echo
@@ -300,7 +301,7 @@ def _run_fixture(launch: LaunchRequest, parent: ParentPipe) -> None:
             "not supported"
         )
     if isinstance(parts.env, ServesApplications):
-        parts.env.admit(None)
+        admit_applications(parts.env, None)
     parent.send(ready=True)
     if sys.stdin.readline():  # the parent sends a line when the fixture's `with` block begins
         run = RunContext(parts, Run(Path(launch.folder)), [print_messages])

@@ -161,3 +161,9 @@ def admitted_gateway(env: Environment) -> ApplicationGateway:
     gateway = gateway_of(env)
     assert isinstance(gateway, ApplicationGateway), "the environment admits no applications"
     return gateway
+
+
+def admit_applications(env: Environment, record: Path | None, *, tls: bool = False) -> None:
+    """Let applications connect to an environment that serves them; see `ApplicationGateway`."""
+    assert isinstance(env, RealTimeEnvironment)
+    env.admit(ApplicationGateway(env, record, tls))

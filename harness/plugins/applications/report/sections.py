@@ -1,7 +1,4 @@
-"""Adds an application's result, checks, accounts and lost writes to the report of its run.
-
-This module implements `harness.report.data.ReportExtension`.
-"""
+"""Adds an application's result, checks, accounts and lost writes to the report of its run."""
 
 from pathlib import Path
 from typing import Final
