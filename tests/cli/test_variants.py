@@ -66,7 +66,11 @@ def state_of(arguments):
             [f"appendonly={a} hz={hz}" for hz in (1, 2) for a in ("no", "yes")],
         ),
         (None, "beyond-tolerance = [false, true]", ["default", "beyond-tolerance=true"]),
-        (None, "gate = [['crashes'], ['crashes', 'set']]", ["gate=crashes", "gate=crashes,set"]),
+        (
+            None,
+            "gate = [['crashes'], ['crashes', 'linearizable']]",
+            ["gate=crashes", "gate=crashes,linearizable"],
+        ),
     ],
 )
 def test_an_axis_labels_its_tests(flags, table, labels):

@@ -36,9 +36,9 @@ class Clock {
   // Returns the first true time at which the monotonic clock reads at least `counted`, or
   // `NEVER_NS` if that is later. On a frozen clock, a few hours would overflow the result.
   int64_t true_time(int64_t counted) const {
-    if (counted >= monotonic(NEVER_NS)) return NEVER_NS;
-    int64_t at = anchor_true_ns_ +
-                 mul_div_floor(counted - anchor_monotonic_ns_, MILLION, MILLION + drift_ppm);
+    int64_t remaining = counted - anchor_monotonic_ns_;
+    if (remaining / (MILLION + drift_ppm) > NEVER_NS / MILLION) return NEVER_NS;
+    int64_t at = anchor_true_ns_ + mul_div_floor(remaining, MILLION, MILLION + drift_ppm);
     while (monotonic(at) < counted) at++;
     return at;
   }
