@@ -45,14 +45,14 @@ def command(before: Path, after: Path) -> int:
     print_pooled_table(table)
     echo()
     worse = []
-    for name, old, new in pairs:
+    for (name, old, new), scenario in zip(pairs, table.scenarios, strict=True):
         if new is None:
             changed, is_worse = [f"only in {before}"], True
         elif old is None:
             problems = new_test_problems(new.runs)
             changed, is_worse = [f"only in {after}", *problems], bool(problems)
         else:
-            changed, is_worse = differences(old.runs, new.runs)
+            changed, is_worse = differences(*(row.samples for row in scenario.rows))
         screen.echo_prose(f"{name}: {'; '.join(changed) or 'same verdicts'}")
         if is_worse:
             worse.append(name)

@@ -23,6 +23,20 @@ EXIT_CODE_CHECK: Final = "application"
 TIME_TO_RECOVER: Final = "time-to-recover"  # only measures, and never fails
 
 
+class CheckState(StrEnum):
+    """What a run shows about a check's property, whether or not the run requires it."""
+
+    HELD = "held"
+    VIOLATED = "violated"
+    UNDECIDED = "undecided"
+    NOT_TESTED = "not tested"
+
+    @property
+    def valid(self) -> Valid:
+        """The result of a check in this state, if the check is required."""
+        return {CheckState.HELD: True, CheckState.VIOLATED: False}.get(self, UNKNOWN)
+
+
 class StrictResult(msgspec.Struct, frozen=True, kw_only=True):
     """The result of a check without the allowances that it makes by default.
 
@@ -112,6 +126,16 @@ class Verdict(msgspec.Struct, kw_only=True):
     def __post_init__(self) -> None:
         if self.valid == UNKNOWN:  # a user's checker may pass the plain string
             self.valid = UNKNOWN
+
+    @property
+    def state(self) -> CheckState:
+        """The check's state. It ignores the default allowances, as `as_required` does."""
+        result = self.strict or self
+        if self.valid is False or result.valid is False or self.has_unguaranteed_violation:
+            return CheckState.VIOLATED
+        if Reason.NOT_TESTED in result.reasons or (result.valid is True and self.is_untested):
+            return CheckState.NOT_TESTED
+        return CheckState.HELD if result.valid is True else CheckState.UNDECIDED
 
     @property
     def is_untested(self) -> bool:

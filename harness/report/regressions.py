@@ -3,7 +3,9 @@
 from collections import Counter
 from collections.abc import Callable, Sequence
 
+from harness.history.results import CheckState
 from harness.report.overview import NO_VERDICT
+from harness.report.pooled.sample import Sample
 from harness.report.pooled.statistics import SIGNIFICANCE, fisher_p
 from harness.results.listing import VERDICTS, Entry
 from harness.verdicts import PASSED, UNDECIDED
@@ -15,8 +17,13 @@ Outcome = Callable[[Entry], bool]
 class _Series:
     """The earlier and the later runs of a test."""
 
-    def __init__(self, old: Runs, new: Runs) -> None:
-        self.old, self.new = old, new
+    def __init__(self, old: Sequence[Sample], new: Sequence[Sample]) -> None:
+        self.old, self.new = [each.run for each in old], [each.run for each in new]
+        self._new_samples = new
+
+    def states_now(self, check: str) -> set[CheckState]:
+        """Return the states of a check in those later runs that have it."""
+        return {state for each in self._new_samples if (state := each.state_of(check))}
 
     def counts(self, outcome: Outcome) -> tuple[int, int]:
         return sum(map(outcome, self.old)), sum(map(outcome, self.new))
@@ -42,7 +49,7 @@ class _Series:
         return self.counts(outcome) == (0, len(self.new))
 
 
-def differences(old: Runs, new: Runs) -> tuple[list[str], bool]:
+def differences(old: Sequence[Sample], new: Sequence[Sample]) -> tuple[list[str], bool]:
     """Compare two series of a test. Return the differences, and whether they are a regression.
 
     A failure or a missing verdict is a regression if it occurs only now, or significantly more
@@ -50,12 +57,12 @@ def differences(old: Runs, new: Runs) -> tuple[list[str], bool]:
     The same applies to the verdicts, to each check, and to the results under the pass rule.
     """
     series = _Series(old, new)
-    failures, unknowns = _failures(new), _unknowns(series)
-    p_value = min(map(series.p_value, [*failures, *unknowns, *_shortfalls(new)]))
+    failures, unknowns = _failures(series.new), _unknowns(series)
+    p_value = min(map(series.p_value, [*failures, *unknowns, *_shortfalls(series.new)]))
     is_new = any(map(series.is_new, failures)) or any(map(series.is_now_universal, unknowns))
-    required = _never_tested(new) - _never_tested(old)
+    required = _never_tested(series.new) - _never_tested(series.old)
     changed = _describe(series)
-    changed += [f"{c} is no longer tested" for c in sorted({*required, *_untested_now(old, new)})]
+    changed += [f"{c} is no longer tested" for c in sorted({*required, *_untested_now(series)})]
     if p_value < SIGNIFICANCE:
         changed.append(f"more frequent than chance explains (p = {p_value:.2g})")
     elif not is_new and any(series.change(each) > 0 for each in (*failures, *unknowns)):
@@ -76,11 +83,11 @@ def _fails(check: str, checks_of: Callable[[Entry], Sequence[str]]) -> Outcome:
 
 
 def _failed_checks(run: Entry) -> list[str]:
-    return run.failed + (run.gate_checks if run.gate == "failed" else [])
+    return run.failed + _failed_by_rule(run)
 
 
 def _failed_by_rule(run: Entry) -> list[str]:
-    return run.failed_by_rule
+    return run.required_checks(CheckState.VIOLATED)
 
 
 def _requires_application(runs: Runs) -> bool:
@@ -142,10 +149,9 @@ def _check_changes(series: _Series) -> list[str]:
     for check in sorted(now & before):
         if series.p_value(fails := _fails(check, _failed_checks)) < SIGNIFICANCE:
             changed.append(f"{check} failed in {series.describe(fails)}")
-    if any(run.verdict in ("valid", "invalid") for run in new):
-        # A check that is now undecided must not be reported as passing.
-        undecided = {check for run in new for check in run.undecided + run.gate_checks}
-        changed += [f"{check} now passes" for check in sorted(before - now - undecided)]
+    for check in sorted(before - now):
+        if series.states_now(check) - {CheckState.NOT_TESTED} == {CheckState.HELD}:
+            changed.append(f"{check} now passes")
     if (one := _application_results(old)) != (other := _application_results(new)):
         changed.append(f"application {one} -> {other}")
     return changed
@@ -166,19 +172,25 @@ def _pass_rule_changes(series: _Series) -> list[str]:
             for code in codes
             if code != PASSED and series.change(_has_code(code)) > 0
         ]
-    before, now = ({check for run in runs for check in run.failed_by_rule} for runs in (old, new))
+    before, now = ({c for run in runs for c in _failed_by_rule(run)} for runs in (old, new))
     return changed + [f"{check} now fails" for check in sorted(now - before)]
 
 
 def _never_tested(runs: Runs) -> set[str]:
     """Return the checks that the options of a test name, and that none of its runs tested."""
-    return set.intersection(*(set(run.untested_requirements) for run in runs))
+    return set.intersection(*(set(run.required_checks(CheckState.NOT_TESTED)) for run in runs))
 
 
-def _untested_now(old: Runs, new: Runs) -> set[str]:
-    """Return the checks whose occasion arose in a run of `old`, and is known to be missing now."""
-    before, now = ({name for run in runs for name in run.tested_checks} for runs in (old, new))
-    return (before & {name for run in new for name in run.untested_checks}) - now
+def _untested_now(series: _Series) -> set[str]:
+    """Return the checks that an earlier run is known to have tested, and no later run did."""
+    before = {
+        name
+        for run in series.old
+        for name, check in run.checks.items()
+        # Early releases did not count occasions, so their checks held even without one.
+        if run.is_violated(name) or (check.occasions and check.state is not CheckState.NOT_TESTED)
+    }
+    return {name for name in before if series.states_now(name) == {CheckState.NOT_TESTED}}
 
 
 def new_test_problems(runs: Runs) -> list[str]:

@@ -33,7 +33,6 @@ from harness.serve.confinement import stays_within
 from harness.serve.files import REPORT, RunFiles, headers
 from harness.serve.index import Index
 from harness.serve.live import update_since, with_state
-from harness.serve.matching import checks_of
 from harness.serve.runs import Query, filter_choices, list_page
 
 CHUNK_BYTES = 1 << 18  # the size of the chunks in which an archive is streamed
@@ -68,7 +67,6 @@ class Pages:
             notice=notice,
             selected=request.query_params.getlist("run"),
             address=address,
-            checks_of=checks_of,
             choices=filter_choices(all_runs),
             campaigns=campaigns_in(self._folder, all_runs),
             campaign_url=lambda campaign: f"/runs/{quote(campaign.path)}/{PAGE}",
@@ -116,7 +114,7 @@ class Pages:
         return _render_response(
             "compare.html.j2",
             runs=runs,
-            changes=[differences(runs[:1], [other]) for other in runs[1:]],
+            changes=[differences(rows[0].samples, other.samples) for other in rows[1:]],
             layout=lay_out(Table([Scenario("", rows)])),
             address=_report_url,
         )

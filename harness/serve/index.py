@@ -13,7 +13,7 @@ from harness.results.listing import Entry, entry, runs_below
 from harness.serve.confinement import stays_within
 
 CACHE_FILE_NAME = ".runs.json"
-FORMAT = 9  # version 1 had no format field
+FORMAT = 10  # version 1 had no format field
 
 
 class _CachedEntry(msgspec.Struct, frozen=True):

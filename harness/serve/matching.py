@@ -45,11 +45,6 @@ def outcomes_of(run: Entry) -> set[str]:
     return {label_of(run), _OUTCOME_OF_TONE.get(tone_of(run), label_of(run))}
 
 
-def checks_of(run: Entry) -> list[str]:
-    """Return the ids of the checks that failed or are undecided, as the list shows them."""
-    return [*dict.fromkeys([*run.failed, *run.undecided, *run.side_checks])]
-
-
 class RunWords:
     """The searchable words of one run."""
 
@@ -89,5 +84,5 @@ def _shown_texts(run: Entry) -> Iterator[str]:
     yield from (each.subject for each in run.side_results)
     if needs_reason(run):
         yield run.why
-    for check in checks_of(run):
-        yield f"{check} {title(check, check not in run.undecided)}"
+    for check in run.cited_checks:
+        yield f"{check} {title(check, run.is_violated(check))}"

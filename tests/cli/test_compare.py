@@ -1,23 +1,40 @@
 """`harness compare` follows the pass rule, and matches tests whose names have changed."""
 
 import json
+import random
 from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
 
 import pytest
+from msgspec.structs import replace
 from starlette.testclient import TestClient
 
 from harness.campaigns.matrix import Cell
 from harness.checkers.verdict import Verdict
 from harness.cli import run_command
 from harness.history.record import EnvironmentInfo, RunRecord, TargetInfo
-from harness.history.results import ApplicationResult, Results
+from harness.history.results import (
+    ApplicationResult,
+    FaultCoverage,
+    NodeCoverage,
+    Results,
+    Scope,
+    StrictResult,
+    UnreachedLimit,
+)
+from harness.history.schema.exemptions import ANOMALY, Excuse, exempt
+from harness.history.schema.reasons import Reason
+from harness.report.pooled.cells import cell_of
+from harness.report.pooled.figures import NOT_LINEARIZABLE
+from harness.report.pooled.table import pool_row
+from harness.report.regressions import differences
 from harness.results import Run, write_json
-from harness.results.listing import FAILED_RUNS_FILE
+from harness.results.listing import FAILED_RUNS_FILE, entries
 from harness.serve.app import application
 from harness.spec import SimulatorConfig, Spec
-from harness.verdicts import UNKNOWN, Valid
+from harness.verdicts import FAILED, UNKNOWN, Valid, worst
+from tests.support.exploration import amount, random_for
 
 OLD, NEW = "0.5.0.dev0", "0.7.0.dev0"
 
@@ -142,6 +159,79 @@ def test_the_command_and_the_page_follow_the_pass_rule(
     client = TestClient(application(Path.cwd(), ["127.0.0.1"]), base_url="http://127.0.0.1")
     page = client.get("/compare", params={"run": [str(after), str(before)]}).text
     assert ("<b>worse:</b>" in page) == worse
+
+
+# Each way in which a check records its result, with the state that this means.
+RECORDED_STATES: list[tuple[str, dict[str, Any]]] = [
+    ("held", {}),
+    ("held", {"occasions": 2}),
+    ("held", {"exemptions": exempt(Excuse.KNOWN_BUG, "violated", 1, ANOMALY)}),
+    ("violated", {"valid": False}),
+    ("violated", {"strict": StrictResult(valid=False, why="")}),
+    ("violated", {"valid": UNKNOWN, "strict": StrictResult(valid=False, why="")}),
+    (
+        "violated",
+        {
+            "exemptions": exempt(Excuse.CLOCK_FAULT, "violated", 1, ANOMALY),
+            "strict": StrictResult(valid=False, why=""),
+        },
+    ),
+    ("undecided", {"valid": UNKNOWN}),
+    ("undecided", {"strict": StrictResult(valid=UNKNOWN, why="")}),
+    ("not tested", {"occasions": 0}),
+    ("not tested", {"unreached_limit": UnreachedLimit(option="--max-loss", why="", remedy="")}),
+    ("not tested", {"valid": UNKNOWN, "reasons": (Reason.NOT_TESTED,)}),
+    ("not tested", {"strict": StrictResult(valid=UNKNOWN, why="", reasons=(Reason.NOT_TESTED,))}),
+    ("absent", {}),
+]
+
+
+def random_results(rng: random.Random, state: str, fields: dict[str, Any]) -> Results:
+    """Return results in which `linearizable` is required, gated or measured, at random."""
+    found = results(rng.choice([True, True, False, UNKNOWN]))
+    if state != "absent":
+        check = Verdict(**{"valid": True, "why": "", "judged": rng.random() < 0.5, **fields})
+        found.claims["linearizable"] = check
+    found.valid = worst(each.valid for each in found.claims.values() if each.judged)
+    return found.with_gate(rng.choice([[], [], ["set"], [*found.claims]]))
+
+
+@pytest.mark.parametrize("seed", range(amount(3, nightly=30)))
+def test_lists_tables_and_comparisons_agree_on_the_state_of_a_check(seed: int) -> None:
+    rng, runs = random_for(seed), []
+    cells = {"held": "0 of 1", "violated": "1 of 1", "undecided": "unknown"}
+    cells |= {"not tested": "not tested", "absent": "not measured"}
+    for state, fields in RECORDED_STATES:
+        found = random_results(rng, state, fields)
+        path = store("runs", found)
+        (run,) = entries(path)
+        row = pool_row("", [run], path)
+        assert cell_of(row, NOT_LINEARIZABLE).text == cells[state]
+        assert {n: c.state for n, c in run.checks.items()}.get("linearizable", "absent") == state
+        fails = found.exit_codes().get("linearizable") == FAILED
+        assert (run.is_violated("linearizable") and run.checks["linearizable"].is_required) == fails
+        runs.append((state, fails or "linearizable" in run.failed, *row.samples))
+    for _, failed_before, old in runs:
+        for _ in range(10):
+            states, failures, new = zip(*rng.sample(runs, rng.choice([1, 2])), strict=True)
+            changed, _ = differences([old], new)
+            holds = "held" in states and {"violated", "undecided"}.isdisjoint(states)
+            assert ("linearizable now passes" in changed) == (failed_before and holds)
+            if not failed_before:
+                assert ("linearizable now fails" in changed) == any(failures)
+
+
+@pytest.mark.parametrize(("effective", "change"), [(1, "now passes"), (0, "is no longer tested")])
+def test_a_check_passes_only_if_the_faults_had_an_effect(
+    effective: int, change: str, capsys: pytest.CaptureFixture[str]
+) -> None:
+    store("before", results(False))
+    faults = {"kill": FaultCoverage(injected=1, effective=effective)}
+    tested = Scope(operations={}, nodes=NodeCoverage(), faults=faults)
+    run = Run(store("after", replace(results(), tested=tested)))
+    run.write_record(replace(run.read_record(), faults=["kill"]))
+    assert compare() == 0
+    assert f"valid 0 of 1 -> 1 of 1; set {change}\n" in capsys.readouterr().out
 
 
 def test_results_under_the_pass_rule_are_compared_by_their_share() -> None:

@@ -9,6 +9,7 @@ import msgspec
 import pytest
 
 from harness.cli.commands import run_command
+from harness.report.pooled.sample import Sample
 from harness.report.regressions import differences
 from harness.results.listing import Entry, entries
 
@@ -128,7 +129,7 @@ def test_compare_does_not_report_an_undecided_property_as_fixed() -> None:
         failed=["set"],
     )
     other = msgspec.structs.replace(one, verdict="unknown", failed=[], undecided=["set"])
-    changed, worse = differences([one], [other])
+    changed, worse = differences([Sample(one)], [Sample(other)])
     assert (changed, worse) == (["valid 0 of 1 -> 0 of 1", "1 unknown"], True)
 
 

@@ -3,7 +3,7 @@
 import math
 from typing import Final, NamedTuple
 
-from harness.history.results import NOT_TESTED
+from harness.history.results import NOT_TESTED, CheckState
 from harness.report.pooled import figures
 from harness.report.pooled.figures import Figure
 from harness.report.pooled.sample import Sample
@@ -90,8 +90,9 @@ def _absent(row: Row, figure: Figure) -> Cell:
         checks = [each.checks[figure.check] for each in row.samples if figure.check in each.checks]
         finished = [each for each in row.samples if each.results]
         have_missed = finished and all(each.faults_missed for each in finished)
-        is_about_faults = checks or figure.id.startswith(("outage", "writable", "readable"))
-        if (have_missed and is_about_faults) or (checks and all(c.is_untested for c in checks)):
+        is_about_faults = figure.id.startswith(("outage", "writable", "readable"))
+        states = {each.state_of(figure.check) for each in finished} - {None}
+        if (have_missed and is_about_faults) or states == {CheckState.NOT_TESTED}:
             return Cell(NOT_TESTED, "unknown")
     return Cell("unknown", "unknown") if checks else Cell(NOT_MEASURED)
 

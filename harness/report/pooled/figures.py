@@ -6,11 +6,12 @@ from functools import partial
 from typing import Final, NamedTuple
 
 from harness.checkers.health.available_time import may_include_lost_writes
+from harness.checkers.health.longest_outage import is_lower_bound
+from harness.history.results import CheckState
 from harness.judging.principal import BUSY_KEY_READS, IDLE_KEY_READS, READ_LATENCY, WRITE_LATENCY
 from harness.report.pooled.sample import Sample
 from harness.report.pooled.statistics import Count, Reading, Spread, count_of, spread_of
 from harness.report.run_labels import tone_of
-from harness.verdicts import UNKNOWN
 
 FAILED_CHECK: Final = "failed:"  # begins the id of the figure for a workload's own check
 Part = tuple[int, int | None]  # one run's count and denominator
@@ -47,8 +48,11 @@ class Figure(NamedTuple):
     def pooled(self, samples: Iterable[Sample]) -> Count | Spread | None:
         if self.tally is not None:
             return count_of([_unless_foreign(self.tally, each) for each in samples])
+        return spread_of(self.readings(samples))
+
+    def readings(self, samples: Iterable[Sample]) -> list[Reading | None]:
         assert self.read is not None
-        return spread_of([_unless_foreign(self.read, each) for each in samples])
+        return [_unless_foreign(self.read, each) for each in samples]
 
 
 def _unless_foreign[T](measure: Callable[[Sample], T | None], sample: Sample) -> T | None:
@@ -90,12 +94,9 @@ def _lost_writes(sample: Sample) -> Part | None:
 
 
 def _violated(check: str, sample: Sample) -> Part | None:
-    found = sample.checks.get(check)
-    if found is None or found.valid == UNKNOWN:
-        return None
-    if found.valid is False or found.has_unguaranteed_violation:
-        return _one(True)
-    return None if found.is_untested or sample.faults_missed else _one(False)
+    state = sample.state_of(check)
+    is_decided = state in (CheckState.HELD, CheckState.VIOLATED)
+    return _one(state is CheckState.VIOLATED) if is_decided else None
 
 
 def _application_failed(sample: Sample) -> Part | None:
@@ -107,9 +108,7 @@ def _outage(sample: Sample) -> Reading | None:
     if sample.faults_missed:
         return None
     evidence = sample.evidence("availability")
-    is_exact = evidence.get("without_kept_write_is_exact", True)
-    is_open = evidence.get("without_kept_write_is_open", False)
-    return Reading(float(evidence["without_kept_write_s"]), is_open or not is_exact)
+    return Reading(float(evidence["without_kept_write_s"]), is_lower_bound(evidence))
 
 
 def _loss_window(sample: Sample) -> Reading:

@@ -16,7 +16,7 @@ from harness.report.pooled.cells import (
 from harness.report.pooled.conditions import conditions_of
 from harness.report.pooled.figures import Figure, Group, figures_of
 from harness.report.pooled.notes import TOO_CLOSE, describe_ranking, qualifications
-from harness.report.pooled.statistics import MIN_RUNS_TO_RANK, Count, Spread
+from harness.report.pooled.statistics import FALSE_RANKING_RATE, MIN_RUNS_TO_RANK, Count, Spread
 from harness.report.pooled.table import Row, Scenario, Table
 from harness.report.run_labels import overrides_verdict
 from harness.results.listing import Entry
@@ -136,7 +136,9 @@ def _section(table: Table, group: Group, shown: Sequence[Figure]) -> Section:
         return Line(row_name(table, row), row.example, [cell_of(row, each) for each in shown])
 
     def notes(scenario: Scenario) -> list[str]:
-        rankings = [describe_ranking(e) for e in scenario.rankings if e.figure.group is group]
+        rankings = [
+            describe_ranking(e) for e in table.rankings(scenario) if e.figure.group is group
+        ]
         return [*rankings, *(qualifications(scenario) if group is Group.SAFETY else ())]
 
     blocks = [Block(each.title, [*map(line, each.rows)], notes(each)) for each in table.scenarios]
@@ -170,13 +172,12 @@ def _legend(table: Table, shown: Sequence[Figure]) -> Iterator[str]:
     if any(map(figures.may_overstate_writable, table.samples)):
         yield f"{AT_MOST} The share may include lost writes."
     if any(
-        each.run.verdict == "valid" and each.checks["linearizable"].valid is False
+        each.run.verdict == "valid" and each.run.is_violated("linearizable")
         for each in table.samples
-        if "linearizable" in each.checks
     ):
         yield "A valid run that is not linearizable did not require linearizability."
-    if any(each.rankings for each in table.scenarios):
-        yield "Two variants are ranked only if the middle halves of their runs do not overlap."
+    if any(map(table.rankings, table.scenarios)):
+        yield f"Chance alone ranks equal variants in under {FALSE_RANKING_RATE:.0%} of tables."
     elif spreads and any(each.rows[1:] for each in table.scenarios):
         yield (
             f"Differences in outage and latency are {TOO_CLOSE}: a ranking needs "

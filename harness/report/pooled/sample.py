@@ -10,7 +10,7 @@ from harness.checkers.health.crashes import has_failed_restart
 from harness.errors import HarnessError
 from harness.history.fault_table import facts_of
 from harness.history.record import RunRecord
-from harness.history.results import Results, Scope, Verdict
+from harness.history.results import CheckState, Results, Scope, Verdict
 from harness.history.schema.reasons import Reason
 from harness.judging.untested_configuration import missing_hazard
 from harness.results import Run
@@ -37,6 +37,14 @@ class Sample(NamedTuple):
 
     def evidence(self, check: str) -> Mapping[str, Any]:
         return self.checks[check].evidence if check in self.checks else {}
+
+    def state_of(self, check: str) -> CheckState | None:
+        """Return a check's state, if the run has the check. A run whose faults missed cannot show
+        that a property holds under them."""
+        if (listed := self.run.checks.get(check)) is None:
+            return None
+        has_missed = listed.state is CheckState.HELD and self.faults_missed
+        return CheckState.NOT_TESTED if has_missed else listed.state
 
     @property
     def loss_check(self) -> Verdict | None:

@@ -1,14 +1,14 @@
 """Counts, medians and the tests that separate a difference between variants from chance."""
 
 import math
-from collections.abc import Mapping, Sequence
+from collections.abc import Container, Mapping, Sequence
 from statistics import median
 from typing import Final, NamedTuple
 
 import msgspec
 
 SIGNIFICANCE: Final = 0.05
-# With ten runs each, the middle halves of two equal variants are disjoint in under 1% of matrices.
+FALSE_RANKING_RATE: Final = 0.01  # bounds the share of tables in which equal variants are ranked
 MIN_RUNS_TO_RANK: Final = 10
 
 
@@ -55,12 +55,6 @@ class Spread(msgspec.Struct, frozen=True, kw_only=True, tag="measurement"):
     lower_bounds: int = 0
     missing: int = 0
 
-    def is_below(self, other: Spread) -> bool:
-        """Return whether both have enough runs, and this middle half ends below the other's."""
-        if min(self.runs, other.runs) < MIN_RUNS_TO_RANK or self.upper_quartile_at_most is None:
-            return False
-        return max(self.upper_quartile, self.upper_quartile_at_most) < other.lower_quartile
-
 
 def count_of(parts: Sequence[tuple[int, int | None] | None]) -> Count | None:
     """Add up each run's count and denominator; None if no run has them."""
@@ -82,8 +76,7 @@ def spread_of(readings: Sequence[Reading | None]) -> Spread | None:
     if not known:
         return None
     values = sorted(each.value for each in known)
-    ceilings = sorted(math.inf if e is None or e.is_lower_bound else e.value for e in readings)
-    ceiling = _middle_half(ceilings)[1]
+    ceiling = _middle_half(_ceilings(readings))[1]
     lower, upper = _middle_half(values)
     return Spread(
         median=median(values),
@@ -98,18 +91,40 @@ def spread_of(readings: Sequence[Reading | None]) -> Spread | None:
     )
 
 
+def _ceilings(readings: Sequence[Reading | None]) -> list[float]:
+    """Return the largest value that each run can have, in ascending order."""
+    return sorted(math.inf if e is None or e.is_lower_bound else e.value for e in readings)
+
+
 def _middle_half(ordered: Sequence[float]) -> tuple[float, float]:
     """Return the ends of the values that remain without the lowest and the highest quarter."""
     quarter = len(ordered) // 4
     return ordered[quarter], ordered[-1 - quarter]
 
 
-def tiers(spreads: Mapping[str, Spread]) -> list[list[str]]:
-    """Group names, the lowest first, so that each is below every name of all later groups."""
+def is_below(low: Sequence[Reading | None], high: Sequence[Reading | None], level: float) -> bool:
+    """Return whether the values of `low` are below those of `high`, apart from a few of each.
+
+    The exceptions are at most a quarter of each variant's runs, and so few that two equal variants
+    would meet the condition with a chance below `level`.
+    """
+    floors = sorted(each.value for each in high if each is not None)
+    low_runs, high_runs = sum(each is not None for each in low), len(floors)
+    for limit in range(max(low_runs, high_runs) // 4, -1, -1):
+        low_omitted, high_omitted = min(limit, low_runs // 4), min(limit, high_runs // 4)
+        # The condition says that at most `high_omitted` of the lowest `low_runs - low_omitted +
+        # high_omitted` values belong to `high`. Fisher's test gives the exact chance of that.
+        if fisher_p(high_omitted, high_runs, low_runs - low_omitted, low_runs) < level:
+            return _ceilings(low)[-1 - low_omitted] < floors[high_omitted]
+    return False
+
+
+def tiers(spreads: Mapping[str, Spread], below: Container[tuple[str, str]]) -> list[list[str]]:
+    """Group names, the lowest first, so that each is `below` every name of all later groups."""
     names = sorted(spreads, key=lambda name: spreads[name].median)
     groups: list[list[str]] = []
     for at, name in enumerate(names):
-        if all(spreads[low].is_below(spreads[high]) for low in names[:at] for high in names[at:]):
+        if all((low, high) in below for low in names[:at] for high in names[at:]):
             groups.append([])
         groups[-1].append(name)
     return [[name for name in spreads if name in group] for group in groups]

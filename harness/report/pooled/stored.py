@@ -65,7 +65,7 @@ def write_comparison(folder: Path, table: Table) -> None:
         StoredScenario(
             title=each.title,
             rows=[*map(_row, each.rows)],
-            rankings={ranking.figure.id: _ranking(ranking) for ranking in each.rankings},
+            rankings={ranking.figure.id: _ranking(ranking) for ranking in table.rankings(each)},
         )
         for each in table.scenarios
     ]

@@ -4,6 +4,7 @@ from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from functools import cached_property
+from itertools import permutations
 from pathlib import Path
 from typing import NamedTuple
 
@@ -18,7 +19,15 @@ from harness.report.pooled.figures import (
     figures_of,
 )
 from harness.report.pooled.sample import Sample, read_sample
-from harness.report.pooled.statistics import MIN_RUNS_TO_RANK, Count, Spread, tiers, zero_bound
+from harness.report.pooled.statistics import (
+    FALSE_RANKING_RATE,
+    MIN_RUNS_TO_RANK,
+    Count,
+    Spread,
+    is_below,
+    tiers,
+    zero_bound,
+)
 from harness.report.run_labels import tone_of
 from harness.report.variant_versions import subject_names, variants_with_versions
 from harness.results.listing import VERDICTS, Entry
@@ -157,37 +166,45 @@ class Scenario:
     tests_configuration: bool = False
 
     @cached_property
-    def rankings(self) -> list[Ranking]:
-        """A ranking for each ranked figure that two rows measured often enough."""
+    def rankable(self) -> dict[Figure, dict[str, Spread]]:
+        """For each ranked figure, its spread in the rows that measured it often enough."""
         has_faults = any(record.faults for row in self.rows for record in row.records)
         # With zones, a run's overall median mostly shows from which zone more writes succeeded.
         has_zones = any(row.spread(LOCAL_WRITES) for row in self.rows)
         ranked = [*[OUTAGE] * has_faults, LOCAL_WRITES if has_zones else WRITE_P50]
-        return [each for each in map(self._rank, ranked) if each is not None]
+        return {
+            figure: {
+                row.name: spread
+                for row in self.rows
+                if (spread := row.spread(figure)) and spread.runs >= MIN_RUNS_TO_RANK
+            }
+            for figure in ranked
+        }
 
-    def _rank(self, figure: Figure) -> Ranking | None:
-        rows = {row.name: row for row in self.rows}
-        spreads = {
-            name: spread
-            for name, row in rows.items()
-            if (spread := row.spread(figure)) and spread.runs >= MIN_RUNS_TO_RANK
+    def rank(self, figure: Figure, level: float) -> Ranking | None:
+        """Rank the rows by a figure; None unless two rows qualify. See `is_below` for `level`."""
+        rows, spreads = {row.name: row for row in self.rows}, self.rankable[figure]
+        readings = {name: figure.readings(rows[name].samples) for name in spreads}
+        below = {
+            (low, high)
+            for low, high in permutations(spreads, 2)
+            if is_below(readings[low], readings[high], level)
         }
         # A variant with many lower bounds can only be shown to be last.
-        exact = [each for each in spreads.values() if each.upper_quartile_at_most is not None]
+        exact = [name for name, each in spreads.items() if each.upper_quartile_at_most is not None]
         spreads = {
             name: spread
             for name, spread in spreads.items()
-            if spread in exact or (exact and all(each.is_below(spread) for each in exact))
+            if name in exact or (exact and all((each, name) in below for each in exact))
         }
         if len(spreads) < 2:
             return None
-        groups = tiers(spreads)
+        groups = tiers(spreads, below)
         exceptions = [
             (rows[low], rows[high])
             for group in groups
-            for low in group
-            for high in group
-            if spreads[low].is_below(spreads[high])
+            for low, high in permutations(group, 2)
+            if (low, high) in below
         ]
         unranked = [row for row in self.rows if row.name not in spreads]
         return Ranking(figure, [[rows[n] for n in group] for group in groups], exceptions, unranked)
@@ -210,6 +227,13 @@ class Table(NamedTuple):
     @property
     def samples(self) -> Iterator[Sample]:
         return (sample for row in self.rows for sample in row.samples)
+
+    def rankings(self, scenario: Scenario) -> list[Ranking]:
+        """Return a scenario's ranking for each figure that two rows measured often enough."""
+        # Chance can rank any pair, either way, in any figure and scenario. They share one budget.
+        sizes = (len(spreads) for each in self.scenarios for spreads in each.rankable.values())
+        level = FALSE_RANKING_RATE / max(1, sum(size * (size - 1) for size in sizes))
+        return [each for figure in scenario.rankable if (each := scenario.rank(figure, level))]
 
 
 def pool_row(name: str, runs: Sequence[Entry], folder: Path) -> Row:

@@ -11,7 +11,9 @@ from harness.cli.output import screen
 from harness.history.record import EnvironmentInfo, PlannedFault
 from harness.history.results import FailoverRecord, FaultCoverage, NodeCoverage, Scope, Verdict
 from harness.judging import principal
+from harness.report.pooled.table import Table, pool_matrix
 from harness.results import Run
+from harness.results.listing import entries
 from harness.serve.app import application
 from tests.support.variant_tables import NAMES, printed, store
 
@@ -70,7 +72,7 @@ def test_each_variant_has_a_row_in_every_output(tmp_path, capsys, monkeypatch) -
             (0, 1, 20),
             f'Longest outage: "WAIT 1". Too close to call: "as it is" and "{NAMES[1]}".',
         ),
-        (10, (0, 3, 6), 'too close to call, except that "as it is" is shorter than "WAIT 1".'),
+        (10, (0, 4, 8), 'too close to call, except that "as it is" is shorter than "WAIT 1".'),
     ],
 )
 @pytest.mark.slow
@@ -81,6 +83,17 @@ def test_variants_are_ranked_only_beyond_chance(runs, offsets, sentence, tmp_pat
     text = outputs(tmp_path, capsys)[0]
     assert sentence in text
     assert "Fastest writes" not in text
+
+
+def test_all_pairs_figures_and_scenarios_share_the_chance_of_a_false_ranking(tmp_path) -> None:
+    for name, offset in zip(NAMES, (0, 8), strict=False):
+        for seed in range(10):
+            store(tmp_path, name, seed=seed, outage=offset + seed)
+    (scenario,) = pool_matrix(entries(tmp_path), tmp_path).scenarios
+    # One run of each overlaps. That has a chance of 101 in 184,756 for each order and figure,
+    # which is 0.87% for four scenarios, and 1.09% for five.
+    outages = [Table([scenario] * count).rankings(scenario)[0] for count in (4, 5)]
+    assert [len(each.tiers) for each in outages] == [2, 1]
 
 
 @pytest.mark.slow

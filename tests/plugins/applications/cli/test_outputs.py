@@ -18,6 +18,7 @@ from harness.judging.checked_run import CheckedRun
 from harness.manual import with_installed_pages
 from harness.plugins.applications.checking.result import with_application_result
 from harness.report.overview import write_overview
+from harness.report.pooled.sample import Sample
 from harness.report.pooled.table import pool_matrix
 from harness.report.regressions import differences
 from harness.results import Run
@@ -195,7 +196,7 @@ def test_listings_and_hunts_show_a_failed_application(run, required):
     page = Path("index.html").read_text()
     assert "2 valid; application failed in 1" in page
     assert "7 jobs waited" in page
-    before, after = found[:1], found[1:]
+    before, after = [Sample(found[0])], [Sample(found[1])]
     assert differences(before, after) == (["application 1 passed -> 1 failed"], required)
     assert not outcome_of(passed).violations
     outcome = outcome_of(failed)
