@@ -1,7 +1,7 @@
 """The periods in which no acknowledged write was kept. Times are in ns.
 
-An isolated primary may acknowledge every write and lose them all. Its clients see no outage, so
-systems are compared by these periods, in which a lost write counts as a failed one.
+An isolated primary may acknowledge every write and lose them all. Its clients see no error, so a
+lost write counts as a failed one. The longest of these periods is the outage that a run prints.
 """
 
 from bisect import bisect_left, bisect_right
@@ -18,9 +18,10 @@ class KeptWriteGap(NamedTuple):
     """A period in which the writes to a shard failed, waited or were lost.
 
     Attributes:
-        shard: "" if the database has no shards, or if the shard is unknown.
+        shard: "" if the clients wrote to only one shard, or if the shard is unknown.
         is_open: No write had been kept again when the clients stopped.
         is_abandoned: The workload moved to another shard, so this one may have recovered later.
+        lost: The number of writes in the period that are known to be lost.
     """
 
     shard: str
@@ -28,6 +29,7 @@ class KeptWriteGap(NamedTuple):
     until: int
     is_open: bool
     is_abandoned: bool
+    lost: int = 0
 
     @property
     def length(self) -> int:

@@ -242,7 +242,12 @@ class PrimaryOperations:
             outages = replace(finder, state=state).find(own)
             gaps += [gap_around(outage, shard, own, kept, *period) for outage in outages]
             gaps += gaps_around_downtime(state.down, shard, kept, *period)
-        return max(gaps, key=lambda each: each.length, default=None)
+        if not gaps:
+            return None
+        gap = max(gaps, key=lambda each: each.length)
+        during = tables[gap.shard].between("ended", gap.since, gap.until)
+        count = sum(call in lost for call in during.column("call"))
+        return gap._replace(shard=gap.shard if len(tables) > 1 else "", lost=count)
 
     def has_unread_writes(self) -> bool:
         """Return whether a key with an acknowledged write has no successful final operation."""

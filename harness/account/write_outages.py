@@ -1,15 +1,17 @@
 """The write outages of a run, in the whole database, in each shard and for each client."""
 
 from bisect import bisect_left, bisect_right
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 from typing import Protocol, runtime_checkable
 
 from harness.account.attempts import PROMPT_NS, Attempts
+from harness.account.kept_writes import KeptWriteGap
 from harness.account.outages import MIN_OUTAGE_NS, RESOLUTION_NS, Outage, OutageFinder
 from harness.account.service import ServiceState
 from harness.history.event_types.plugin_events import ClientReport
 from harness.history.events import FinalBegan
+from harness.history.operations import Pair
 from harness.history.recorded import Recorded
 
 
@@ -76,6 +78,12 @@ class ReportsOutages(Protocol):
 
     def write_outages(self, recorded: Recorded, slow_ns: int, /) -> WriteOutages:
         """Return the outages, in which a reply that takes `slow_ns` counts as a failure."""
+        ...
+
+    def longest_without_kept_write(
+        self, recorded: Recorded, lost: Sequence[Pair], /
+    ) -> KeptWriteGap | None:
+        """Return the run's outage, given its lost writes; None if it had no outage."""
         ...
 
 

@@ -10,14 +10,13 @@ from typing import Final
 from msgspec.structs import replace
 
 from harness.checkers.deadlines import RECOVERED_AFTER
-from harness.checkers.health.available_time import fault_share_suffix, may_include_lost_writes
-from harness.checkers.health.outage_figures import format_bounds
+from harness.checkers.health.available_time import describe_shares, with_settled_shares
 from harness.checkers.verdict import Checker, Verdict
 from harness.history.schema.exemptions import Exemption
 from harness.spec import Spec
 from harness.violations.checks import CheckDefinition, definition_of
 from harness.wording.runs import wording_of
-from harness.wording.sentences import format_count, format_share, join_with_and
+from harness.wording.sentences import format_count, join_with_and
 
 # A log's line has 100 columns, of which the status and the punctuation take 14.
 MAX_ID_AND_BRIEF_CHARS: Final = 86
@@ -77,25 +76,9 @@ def _amounts(exemptions: Sequence[Exemption]) -> list[str]:
 
 
 def _availability(check: Verdict, checks: Checks) -> str:
-    evidence = check.evidence
-    if "available" not in evidence:
-        return describe_longest_outage(check)
-    parts = []
-    if "read_available" in evidence:
-        parts.append(f"{format_share(evidence['read_available'])} for reads")
-    if "write_available" in evidence:
-        share = evidence.get("kept_write_available", evidence["write_available"])
-        bound = "at most " if may_include_lost_writes(checks) else ""
-        parts.append(f"{bound}{format_share(share)} for writes")
-    shares = ", ".join(parts) or f"{format_share(evidence['available'])} of the time"
-    return shares + fault_share_suffix(evidence)
-
-
-def describe_longest_outage(check: Verdict) -> str:
-    at_least_s, at_most_s = (check.evidence[f"longest_outage_at_{e}_s"] for e in ("least", "most"))
-    if at_most_s == 0:
-        return "no write outage was observed"
-    return f"the longest write outage lasted {format_bounds(at_least_s, at_most_s)}"
+    if "available" not in check.evidence:
+        return check.why.partition("; ")[0]
+    return describe_shares(with_settled_shares(checks)["availability"].evidence)
 
 
 def _sessions(check: Verdict, checks: Checks) -> str:

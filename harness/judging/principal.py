@@ -7,7 +7,7 @@ checks, and never affect a verdict.
 import contextlib
 import math
 from array import array
-from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping
 from typing import Final
 
 from msgspec.structs import replace
@@ -96,19 +96,6 @@ def mark_modelled_figures(results: Results) -> Results:
 def _marked(row: PrincipalResult) -> PrincipalResult:
     latency, separator, count = row.text.partition("; ")
     return replace(row, text=f"{latency}{MODELLED_MARK}{separator}{count}")
-
-
-def under_gate(results: Results, gate: Sequence[str]) -> Results:
-    """Apply a gate to finished results, and restate the principal results that it requires."""
-    if not gate:
-        return results
-    results = results.with_gate(gate)
-    labels = {name: each.label for each in results.principal for name in each.checks}
-    times = list(recovery_results(results.gated_claims))
-    for each in times:
-        labels.pop(each.checks[0], None)
-    outage = longest_outage_results(results.claims)
-    return replace(results, principal=[*summarize(labels, results.gated_claims), *times, *outage])
 
 
 def summarize(labels: Mapping[str, str], checks: Mapping[str, Verdict]) -> list[PrincipalResult]:
@@ -228,7 +215,7 @@ def _lost_updates(check: Verdict) -> str:
 
 
 def _availability(check: Verdict) -> str:
-    share = describe_shares(check.evidence, "; ")  # tables begin a new line at a semicolon
+    share = describe_shares(check.evidence)
     limit = "" if check.valid is True else ", with an outage above the limit"
     return share + limit + fault_share_suffix(check.evidence)
 

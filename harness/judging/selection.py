@@ -112,6 +112,7 @@ def _generic_checkers(
     has_parts = type(workload).primary_part is not Workload.primary_part
     has_loss = spec.max_loss_s is not None and bool(known_lost_writes(recorded, workload))
     wait_of, timed_requests = wait_test(workload), workload.timed_requests
+    program = workload if isinstance(workload, ReportsOutages) else None
     availability = Availability(
         spec.max_unavailable_s,
         workload.reads,
@@ -119,7 +120,8 @@ def _generic_checkers(
         steady=not spec.is_recorded,
         primary_part=workload.primary_part if has_parts else None,
         timed_requests=timed_requests,
-        outages=workload.write_outages if isinstance(workload, ReportsOutages) else None,
+        outages=program.write_outages if program else None,
+        program_outage=program.longest_without_kept_write if program else None,
         lost_writes=lambda run: known_lost_writes(run, workload),
         wrote=known_write_test(workload),
         changed=change_test(workload),

@@ -8,6 +8,7 @@ from typing import Any, Final
 
 import msgspec
 
+from harness.history.evidence import conforming
 from harness.violations import TYPES
 
 MAX_ROWS: Final = 50  # limits the rows of a table and the items of a list
@@ -30,6 +31,12 @@ SHOWN_ELSEWHERE: Final = frozenset(
         "violation",
         "write_outages",
         "longest_outage",
+        "longest_outage_at_least_s",
+        "longest_outage_at_most_s",
+        "longest_outage_at_s",
+        "longest_outage_details",
+        "longest_outage_s",
+        "longest_outage_s_by_shard",
         "blocked_failover",
     }
 )
@@ -55,7 +62,6 @@ LABELS: Final = {
     "limited_p99_ms": "p99 without deliberate waits (ms)",
     "writes_not_recognized": "no operation is known to have written",
     "locked_out_s": "time with a refused login (s)",
-    "longest_outage_details": "longest write outage",
     "looks": "polls",
     "lost_unheard": "lost writes whose acknowledgement never arrived",
     "lost_sample": "sample of lost values",
@@ -66,12 +72,12 @@ LABELS: Final = {
     "read_before_deadline": "reads before expiry",
     "unjudged": "keys with unchecked writes, by reason",
     "what": "description",
-    "without_kept_write_details": "longest time without a kept write",
+    "without_kept_write_details": "longest outage",
     "without_kept_write_is_exact": "that time is exact, and not a lower bound",
     "without_kept_write_is_open": "that time lasted until the clients stopped",
-    "without_kept_write_s": "longest time without a kept write (s)",
+    "without_kept_write_s": "longest outage (s)",
     "why": "reason",
-    "window_count": "outages of reads and writes",
+    "window_count": "periods without a successful operation",
     "write_available": "fraction of time available for writes",
     "write_available_without_waits": "fraction of time available for writes, without long waits",
 }
@@ -109,7 +115,8 @@ def _labeled_fields(evidence: Mapping[str, Any]) -> dict[str, Any]:
             continue
         plain = msgspec.to_builtins(value)
         if name == "violations" and isinstance(plain, dict):
-            plain = _violation_counts(plain, evidence.get("violations_by_id", {}))
+            by_id = conforming(evidence, "violations_by_id", dict[str, int]) or {}
+            plain = _violation_counts(plain, by_id)
         label = _field_label(name)
         fields[name if label in fields else label] = plain
     return fields

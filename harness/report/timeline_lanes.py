@@ -7,7 +7,7 @@ operations.
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from itertools import accumulate, chain, pairwise
-from typing import Any, Final
+from typing import Any, Final, NotRequired, TypedDict
 
 import msgspec
 
@@ -15,10 +15,11 @@ from harness.account.faults import Faults
 from harness.account.intervals import long_gaps
 from harness.account.outages import MIN_OUTAGE_NS
 from harness.account.primaries import Primaries
+from harness.account.primary_changes import PrimaryChanges
 from harness.account.service import POLL_DELAY_NS
-from harness.checkers.health.outage_figures import format_bounds
 from harness.history.event_types.observations import LongComputation
 from harness.history.events import LagSeen
+from harness.history.evidence import conforming
 from harness.history.recorded import Recorded
 from harness.history.results import Results
 from harness.report.downtime import down_intervals, subtract_intervals
@@ -31,6 +32,8 @@ LOSS_GAP_FRACTION: Final = 0.03
 # A node is not drawn as the primary across a longer gap between its replies, because it may have
 # been demoted in the meantime.
 MAX_REPLY_GAP_NS: Final = 500_000_000
+# An outage in the evidence of a check, in ns.
+_Interval = TypedDict("_Interval", {"from": int, "to": int, "shard": NotRequired[str | None]})
 
 
 class Period(msgspec.Struct, kw_only=True):
@@ -104,7 +107,8 @@ def axis(recorded: Recorded, nodes: Sequence[str], results: Results) -> Axis:
         lane.lag = _replication_lag(recorded, lane)
     lost = set[int]()
     for claim in results.claims.values():
-        lost.update(accumulate(claim.evidence.get("lost_writes", ())))
+        indices = accumulate(conforming(claim.evidence, "lost_writes", list[int]) or ())
+        lost.update(index for index in indices if index in recorded.by_index)
     losses = [_lost_writes_lane(recorded, lost)] if lost else []
     faults, computations = _fault_lanes(recorded), _computation_lanes(recorded)
     ends = [recorded.table.completed().latest("ended", 0) // 1000]
@@ -134,30 +138,24 @@ def _lost_writes_lane(recorded: Recorded, lost: Iterable[int]) -> Lane:
 
 
 def _outage_lanes(results: Results) -> Iterator[Lane]:
-    """Yield time-axis rows with the total outages and the write outages, if any were measured."""
+    """Yield time-axis rows with the periods in which all operations, or only writes, failed."""
     for claim in results.claims.values():
-        if "windows" in claim.evidence:
+        if (windows := conforming(claim.evidence, "windows", list[_Interval])) is not None:
             sentence = "no operation on the primary succeeded"
             periods = [
                 _period_from_nanos(each["from"], each["to"], "outage", sentence, "unavailable")
-                for each in claim.evidence["windows"]
+                for each in windows
             ]
             nothing = f"none of {MIN_OUTAGE_NS / 1e9:g} s or longer"
-            yield Lane(name="outages", periods=periods, nothing=nothing)
-        if outages := claim.evidence.get("write_outages"):
-            yield Lane(name="write outages", periods=list(map(_write_outage, outages)))
+            yield Lane(name="unavailable", periods=periods, nothing=nothing)
+        if outages := conforming(claim.evidence, "write_outages", list[_Interval]):
+            yield Lane(name="writes blocked", periods=list(map(_write_outage, outages)))
 
 
-def _write_outage(outage: Mapping[str, Any]) -> Period:
-    bounds = format_bounds(outage["at_least_s"], outage["at_most_s"])
+def _write_outage(outage: _Interval) -> Period:
     where = f" in {outage['shard']}" if "shard" in outage else ""
-    sentence = f"a write outage{where} lasted {bounds}"
-    # On a time axis, a bare range of seconds would read as the times of the outage.
-    at_least = f"≥ {outage['at_least_s']:.3f} s"
-    labels = [f"lasted {at_least}", at_least]
-    if outage["at_most_s"] is not None:
-        labels.insert(0, f"lasted {at_least} and ≤ {outage['at_most_s']:.3f} s")
-    return _period_from_nanos(outage["from"], outage["to"], "outage", sentence, *labels)
+    sentence = f"writes{where} failed or waited"
+    return _period_from_nanos(outage["from"], outage["to"], "outage", sentence, "no writes")
 
 
 def _replication_lag(recorded: Recorded, lane: Lane) -> Lag | None:
@@ -232,7 +230,7 @@ def _reported_primaries(
 
 
 def _routed_primaries(recorded: Recorded) -> Iterator[tuple[str, Period]]:
-    """Yield the periods in which clients were routed to each node as the primary.
+    """Yield the periods from each primary's promotion until its clients switched to another node.
 
     The routing is recorded only at the end of a run. If the run has no such record, the primaries
     are inferred from the replies.
@@ -244,7 +242,8 @@ def _routed_primaries(recorded: Recorded) -> Iterator[tuple[str, Period]]:
         if (node := route.node) is not None:
             role = f"primary of {route.shard}" if len(primaries.terms) > 1 else "primary"
             sentence, until = f"{node} is the {role}", min(route.until, recorded.ended_at)
-            for up in subtract_intervals(downtime.get(node, ()), route.since, until):
+            since = PrimaryChanges.of(recorded).promoted_at(route)
+            for up in subtract_intervals(downtime.get(node, ()), since, until):
                 yield node, _period_from_nanos(*up, "primary", sentence, role, "primary")
 
 

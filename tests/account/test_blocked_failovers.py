@@ -1,10 +1,11 @@
-"""The stages of a blocked failover, and the length that "Longest outage" prints."""
+"""The stages of a blocked failover, and the failures that explain "Longest outage"."""
 
 import pytest
 from msgspec.structs import replace
 
 from harness.account.blocked_failovers import LOSS_WARNING, blocked_failover
-from harness.checkers.health.longest_outage import FIELD, longest_outage_results
+from harness.account.kept_writes import KeptWriteGap
+from harness.checkers.health.longest_outage import FIELD, longest_outage_results, outage_evidence
 from harness.history.event_types.elections import FailoverBlocked
 from harness.history.events import operations
 from harness.history.operations import History
@@ -66,12 +67,15 @@ def test_another_primary_or_another_time_explains_nothing():
     assert explain(5, period(0, 5, PRIORITY, primary="n2"), period(6, 9, PRIORITY)) is None
 
 
-@pytest.mark.parametrize(("proven", "printed"), [({"proven_s": 7.0}, "7.0 s"), ({}, "1.7 s")])
-def test_the_longest_outage_prints_the_length_by_which_it_was_chosen(proven, printed):
-    details = dict.fromkeys(("is_open", "is_wait", "shard", "error", "monitors_reason"))
-    evidence = {FIELD: details | {"seconds": 1.7} | proven}
+@pytest.mark.parametrize(("at_s", "is_explained"), [(1, False), (5.2, True), (9, False)])
+def test_only_failures_during_the_outage_explain_it(at_s, is_explained):
+    evidence = outage_evidence(
+        KeptWriteGap("s2", 5 * 10**9, 8 * 10**9, False, False), lists_losses=True
+    )
+    evidence[FIELD] = {"at_s": at_s, "seconds": 1.7, "error": "READONLY", "monitors_reason": None}
     checks = {"availability": Verdict(valid=True, why="", evidence=evidence)}
-    assert [each.brief for each in longest_outage_results(checks)] == [printed]
+    (result,) = longest_outage_results(checks)
+    assert result.text == "3.0 s in s2" + '; the most common error was "READONLY"' * is_explained
 
 
 def test_a_timeout_beside_an_obstacle_still_blocks():

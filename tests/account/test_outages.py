@@ -5,7 +5,9 @@ from functools import partial
 
 import pytest
 
+from harness import WorkloadOptions
 from harness.checkers.health.availability import Availability
+from harness.checkers.health.longest_outage import longest_outage_results
 from harness.history import events
 from harness.history.operations import History, Op
 from harness.history.recorded import Recorded
@@ -18,6 +20,7 @@ from harness.plugins.applications.checking.symptoms.time_to_recover import TimeT
 from harness.plugins.applications.history.application import ApplicationEnded
 from harness.plugins.applications.history.client_activity import REFUSED, ClientActivity
 from harness.plugins.applications.recording.activity.outages import OutageTracker
+from harness.plugins.applications.workload import Application
 from tests.support.exploration import seeds
 
 BACKOFF = [1.1, 2.1, 4.1, 8.1]
@@ -85,14 +88,42 @@ def test_other_evidence_decides_a_limit_between_the_bounds(case):
     assert bool(verdict.reasons) == (valid == "unknown")
 
 
-def test_all_checks_and_the_summary_state_the_same_bounds():
+@pytest.mark.parametrize(
+    ("succeeded", "refused", "faults", "lost", "printed"),
+    [
+        pytest.param([0.9, 16.1], BACKOFF, [(1, 14)], [], "15.0 s", id="a backoff"),
+        pytest.param([0.9, 30], [], [(1, 14)], [], None, id="idle throughout"),
+        pytest.param([0.9], [2, 3, 4], [(1, 14)], [], "at least 12.0 s", id="no later write"),
+        pytest.param([1, 2, 2.5, 3, 3.5], [], [], [2, 2.5, 3], "1.5 s", id="only lost writes"),
+        pytest.param([1, 2, 2.5, 4], [3, 3.5], [(2.9, 3.9)], [2, 2.5], "2.0 s", id="both"),
+        pytest.param([1, 2, 21], [20, 20.5], [(19, 20.9)], [2], "1.0 s", id="idle after a loss"),
+        pytest.param([1, 1.5, 2, 2.2, 2.4], [], [], [1, 1.5, 2.2], "1.0 s", id="a kept write"),
+    ],
+)
+def test_an_applications_outage_is_the_time_in_which_it_tried_and_no_write_was_kept(
+    succeeded, refused, faults, lost, printed
+):
+    run, workload = run_of(succeeded, refused, faults), Application(WorkloadOptions())
+    pairs = [pair for pair in run.pairs if pair.invoke.time in map(ns, lost)]
+    verdict = Availability(
+        outages=workload.write_outages,
+        program_outage=workload.longest_without_kept_write,
+        lost_writes=lambda run: pairs,
+    ).check(run)
+    checks = {"availability": verdict}
+    assert [each.brief for each in longest_outage_results(checks)] == [printed] * bool(printed)
+    if printed:
+        assert verdict.why == f"the longest outage lasted {printed}"
+        results = Results(valid=False, why="", expect="valid", claims=checks)
+        assert summarize_impact(results) == [f"The longest outage lasted {printed}"]
+
+
+def test_all_checks_store_the_same_bounds_and_only_the_limit_states_them():
     run = run_of([0.9, 16.1], BACKOFF, [(1, 14)])
     failed = check(run)
-    results = Results(valid=False, why="", expect="valid", claims={"availability": failed})
-    assert summarize_impact(results) == ["The longest write outage lasted 13.000 to 15.200 s"]
     others = check(run, None), InterruptionChecker().check(run), TimeToRecover().check(run)
     for verdict in (failed, *others):
-        assert "the longest write outage lasted 13.000 to 15.200 s" in verdict.why
+        assert ("lasted 13.000 to 15.200 s" in verdict.why) is (verdict is failed)
         assert verdict.evidence["longest_outage_at_least_s"] == pytest.approx(13, abs=1e-3)
         assert verdict.evidence["longest_outage_at_most_s"] == 15.2
 

@@ -1,4 +1,4 @@
-"""Availability states how much of the run the faults filled."""
+"""Availability states for how much of the run faults were active."""
 
 import pytest
 
@@ -14,9 +14,12 @@ from tests.support.timelines import timeline
     ("faults", "suffix"),
     [
         ([], ""),
-        ([("pause", 1, 4)], "; faults filled 30% of the run"),
-        ([("pause", 1, 4), ("slow", 3, 6), ("kill", 8, 9)], "; faults filled 60% of the run"),
-        ([("pause", 1, 1.02)], "; faults filled under 1% of the run"),
+        ([("pause", 1, 4)], "; faults were active for 30% of the run"),
+        (
+            [("pause", 1, 4), ("slow", 3, 6), ("kill", 8, 9)],
+            "; faults were active for 60% of the run",
+        ),
+        ([("pause", 1, 1.02)], "; faults were active for under 1% of the run"),
     ],
 )
 def test_overlapping_faults_count_once(faults: list[tuple[str, float, float]], suffix: str) -> None:
@@ -33,6 +36,7 @@ def test_overlapping_faults_count_once(faults: list[tuple[str, float, float]], s
     checks = {"availability": checker.check(timeline(*events, requests=requests))}
     (result,) = summarize({"availability": "Availability"}, checks)
     check = with_briefs(checks, {"availability": checker}, Spec())["availability"]
-    assert result.text == check.brief == f"100% for writes{suffix}"
+    assert check.brief == "100% for writes, as a share of time"
+    assert result.text == check.brief + suffix
     assert suffix in check.why
     assert ("fault_share" in check.evidence) == bool(faults)

@@ -211,7 +211,7 @@ def test_headline_blames_the_stale_cas_rather_than_the_later_read() -> None:
     ]
     recorded = overlapping([*rows, Row("read", "ok", [1, None], [1, 34], 43, 47)])
     claims = {"linearizable": Linearizable(CasRegister()).check(recorded)}
-    expected = "n1 acknowledged the write of 26, but a later read at n1 returned 25"
+    expected = "n1 acknowledged the write of 26, but a later compare-and-set at n1 found 25"
     assert expected in (check_history(recorded, claims).headline or "")
 
 
@@ -333,7 +333,7 @@ def test_a_write_outage_names_its_fault_although_reads_succeeded() -> None:
     verdict = Availability(0.3, frozenset({"read"})).check(recorded)
     found = check_history(recorded, {"availability": verdict})
     assert "for too long while n1 was partitioned from n2: the longest" in found.headline
-    assert summarize_impact(found) == ["The longest write outage lasted 0.899 to 1.101 s"]
+    assert summarize_impact(found) == ["The longest outage lasted at least 1.1 s"]
 
 
 def headline_with_roles(written_at, read_at, routed, roles) -> str:

@@ -286,10 +286,8 @@ def test_the_impact_summary_begins_with_data_loss() -> None:
 
 
 def test_the_impact_summary_flags_violations_that_it_cannot_count() -> None:
-    outage = {"windows": [{"from": 0, "to": 700 * MS}]}
-    assert impact_summary_for(availability=outage) == [
-        "The longest outage, in which no operation succeeded, lasted 0.7 s"
-    ]
+    outage = {"without_kept_write_s": 0.7}
+    assert impact_summary_for(availability=outage) == ["The longest outage lasted 0.7 s"]
     assert impact_summary_for(linearizable={}, availability=outage)[0] == UNCOUNTED
     assert impact_summary_for(routes={"wrong": ["n1 …", "n2 …"]}) == [
         "At least 2 replies were wrong"

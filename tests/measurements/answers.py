@@ -24,6 +24,7 @@ OF_BUILT_IN_CLIENTS = (
     data_answers.latency,
     data_answers.latency_by_contention,
 )
+OF_APPLICATION = (*OF_ALL_CLIENTS, outage_answers.program_outage)
 OF_REGISTER = (
     outage_answers.outage_bounds,
     outage_answers.inferred_availability,
@@ -40,7 +41,7 @@ def compare_with_known_answers(seeds, folder):
         register = run_scenario(replace(scenario, workload="register"), own / "register")
         for clients, truth, view, comparisons in (
             ("built-in", cluster, run, OF_BUILT_IN_CLIENTS),
-            ("application", cluster, as_application(cluster, run), OF_ALL_CLIENTS),
+            ("application", cluster, as_application(cluster, run), OF_APPLICATION),
             ("driver", cluster, as_driver(cluster, run), OF_ALL_CLIENTS),
             ("register", *register, OF_REGISTER),
         ):

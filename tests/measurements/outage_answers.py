@@ -9,6 +9,7 @@ from itertools import pairwise
 
 import pytest
 
+from harness.generators import seconds
 from tests.measurements.data_answers import ROUNDING_S
 from tests.measurements.runs import availability_under, text_of
 from tests.measurements.scenarios import Span
@@ -59,7 +60,8 @@ def outage_bounds(cluster, run):
             assert each.outage.length <= _upper(reported["at_most_s"])
             yield from (f"outage: {name}" for name in (each.fault, scenario.pacing, scenario.shape))
     if evidence["write_outages"]:
-        stated = re.search(r"lasted (?:at least )?([\d.]+)(?: to ([\d.]+))? s", check.why)
+        why = availability_under(3600, run).why
+        stated = re.search(r"lasted (?:at least )?([\d.]+)(?: to ([\d.]+))? s", why)
         bounds = [evidence[f"longest_outage_at_{end}_s"] for end in ("least", "most")]
         assert [each and float(each) for each in stated.groups()] == pytest.approx(
             bounds, abs=ROUNDING_S
@@ -184,7 +186,7 @@ def inferred_availability(cluster, run):
         has_stopped = any(each.fault != "partition" for each in incidents)
         assert scenario.pacing != "steady" or has_stopped or len(primaries - {None}) == 3
         is_linearizable = run.results.claims["linearizable"].valid is True
-        assert ("may include lost writes" in text) is not is_linearizable
+        assert ("at most" in text) is not is_linearizable
         yield "doubt ended by linearizability" if is_linearizable else "upper bound"
         return
     assert least - rounding_s <= reported_s
@@ -223,9 +225,24 @@ def without_kept_write(cluster, run):
         true_s = max(each.resumes - each.doomed for each in scenario.incidents)
         assert is_open or reported_s >= true_s - error_s
         if reported_s > evidence["longest_outage_at_least_s"] + 1 + _resolution_s(scenario):
-            phrase = f"was kept for {'at least ' * is_open}{reported_s:.1f} s"
-            assert phrase in text_of(run, "Longest outage")
+            length = f"{'at least ' * is_open}{reported_s:.1f} s"
+            assert text_of(run, "Longest outage").startswith(length)
             yield "outage hidden by lost writes"
+
+
+def program_outage(cluster, run):
+    """A program's outage lies within the logged gap, and fills it if the program never pauses."""
+    scenario, (logged_s, _) = cluster.scenario, _without_kept_write_s(cluster)
+    writes = cluster.sent("write")
+    lost_at = {(w.client, seconds(w.began)) for w in writes if w.ok and not w.is_kept}
+    lost = [p for p in run.recorded.pairs if (p.invoke.process, p.invoke.time) in lost_at]
+    gap = run.workload.longest_without_kept_write(run.recorded, lost)
+    reported_s, error_s = gap.length / 1e9 if gap else 0, _slack_s(scenario) + ROUNDING_S
+    if not (gap and gap.is_open):  # the primary may stay down after the last attempt
+        assert reported_s <= logged_s + error_s
+    if scenario.pacing == "steady":
+        assert reported_s >= logged_s - scenario.interval - error_s
+        yield "outage with lost writes" if gap and gap.lost else "outage without lost writes"
 
 
 def availability_text(cluster, run):

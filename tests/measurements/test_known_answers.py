@@ -57,6 +57,7 @@ def test_principal_numbers_match_the_known_answers(first, tmp_path):
     tested = compare_with_known_answers(SCENARIOS[first : first + BATCH_SIZE], tmp_path)
     required = {("built-in", each) for each in OTHER_SITUATIONS}
     required |= {("register", each) for each in REGISTER_SITUATIONS}
+    required |= {("application", f"outage {each} lost writes") for each in ("with", "without")}
     for clients in ("built-in", "application", "driver"):
         required |= {(clients, each) for each in OUTAGE_SITUATIONS}
     assert required - tested.keys() == set()

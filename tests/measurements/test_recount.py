@@ -84,8 +84,10 @@ HEALTHY_RUNS_IN_CI = (5, "register"), (200, "queue")
 def test_a_healthy_run_is_fully_available(workload, rate, tmp_path):
     """Some workloads provoke errors on purpose, and some only write."""
     run = run_on("memorydb", workload, tmp_path, rate=rate, time_limit_s=600 / rate, seed=1)
-    reads = "" if workload in ("dialogues", "lock", "messages") else "100% for reads; "
-    assert text_of(run, "Availability") == f"{reads}100% for writes"
+    shares = "100% for reads and 100% for writes, as shares of time"
+    if workload in ("dialogues", "lock", "messages"):
+        shares = "100% for writes, as a share of time"
+    assert text_of(run, "Availability") == shares
     assert "Longest outage" not in [each.label for each in run.results.principal]
 
 

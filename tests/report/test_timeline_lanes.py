@@ -103,8 +103,8 @@ def test_lanes_show_losses_outages_faults_and_roles() -> None:
     time_axis = axis(Recorded(history), ["n1", "n2", "n3"], make_results(history, [402, 2]))
     assert periods_by_lane(time_axis) == {
         "lost writes": [(2.001, 2.011, "2 acknowledged writes were lost")],
-        "outages": [(3.0, 4.001, "no operation on the primary succeeded")],
-        "write outages": [(3.0, 4.001, "a write outage lasted 0.989 to 1.011 s")],
+        "unavailable": [(3.0, 4.001, "no operation on the primary succeeded")],
+        "writes blocked": [(3.0, 4.001, "writes failed or waited")],
         "partition": [(2.0, 4.0, "n1 was partitioned from n2")],
         "n1": [(0.0, 4.0, "n1 is the primary")],
         "n2": [(4.0, 6.0, "n2 is the primary")],
@@ -112,13 +112,6 @@ def test_lanes_show_losses_outages_faults_and_roles() -> None:
     }
     assert time_axis.lost == [402, 2]
     assert time_axis.end == 6_000_000
-
-
-def test_the_labels_of_an_outage_do_not_read_as_clock_times() -> None:
-    history = make_write_history(600)
-    lanes = axis(Recorded(history), [], make_results(history, [])).lanes
-    (outage,) = (lane.periods[0] for lane in lanes if lane.name == "write outages")
-    assert outage.labels == ["lasted ≥ 0.989 s and ≤ 1.011 s", "lasted ≥ 0.989 s", "≥ 0.989 s"]
 
 
 def lane_for_roles(*reports: tuple[str | None, str]) -> list[tuple[str, float, float]]:

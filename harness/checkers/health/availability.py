@@ -1,14 +1,13 @@
 """The check `availability`, which measures outages and applies --max-unavailable."""
 
 import math
-from bisect import bisect_right
 from collections.abc import Callable, Sequence
 
 from msgspec.structs import replace
 
 from harness.account.attempts import WaitOf
-from harness.account.faults import Faults
 from harness.account.intervals import Window, merged
+from harness.account.kept_writes import KeptWriteGap
 from harness.account.outages import MIN_OUTAGE_NS, RESOLUTION_NS
 from harness.account.primary_operations import PartsOf, PrimaryOperations
 from harness.account.write_outages import WriteOutages
@@ -16,11 +15,12 @@ from harness.checkers.health.available_time import measure_available_time
 from harness.checkers.health.hidden_outages import could_hide_outage
 from harness.checkers.health.longest_outage import (
     blocked_failover_of,
-    describe_hidden_outage,
+    describe_outage,
     explain_longest,
+    outage_evidence,
 )
-from harness.checkers.health.outage_figures import describe_longest, listed_outages, longest_bounds
-from harness.checkers.health.outage_limit import NO_OUTAGE, check_limit
+from harness.checkers.health.outage_figures import listed_outages, longest_bounds
+from harness.checkers.health.outage_limit import check_limit
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.event_types.observations import ACCESS, LOGIN, BlindSpot
 from harness.history.operations import Op, Pair
@@ -48,6 +48,7 @@ class Availability:
         timed_requests: Returns the requests of a scenario, which replace its `primary_part`.
         outages: Returns the outages, if the operations do not show every attempt. The clients are
             then not steady, and the limit also applies to each caller and connection.
+        program_outage: Returns the run's outage for such clients, given the lost writes.
         lost_writes: Returns the acknowledged writes that were lost, or None if they are not known.
         wrote: Returns whether a successful operation changed anything; None if that is not known.
         changed: Like `wrote`, but also False for a read-only transaction; see `change_test`.
@@ -64,6 +65,7 @@ class Availability:
         primary_part: Callable[[Pair], Pair | None] | None = None,
         timed_requests: PartsOf | None = None,
         outages: Callable[[Recorded, int], WriteOutages] | None = None,
+        program_outage: Callable[[Recorded, Sequence[Pair]], KeptWriteGap | None] | None = None,
         lost_writes: Callable[[Recorded], Sequence[Pair] | None] = lambda recorded: None,
         wrote: Callable[[Op], bool | None] = lambda op: True,
         wait_of: WaitOf | None = None,
@@ -74,6 +76,7 @@ class Availability:
         self._keys_of = keys_of
         self._steady = steady and outages is None
         self._outages = outages
+        self._program_outage = program_outage
         self._parts_of = timed_requests
         if timed_requests is None and primary_part is not None:
             self._parts_of = lambda pair: [part] if (part := primary_part(pair)) else []
@@ -96,7 +99,7 @@ class Availability:
         operations = self._operations(recorded, locked_out) if self._steady else None
         writes = self._writes(recorded, operations, locked_out)
         if self._max_outage_s is None:
-            verdict = Verdict(valid=True, judged=False, why=describe_longest(writes) or NO_OUTAGE)
+            verdict = Verdict(valid=True, judged=False, why="")
         else:
             verdict = check_limit(writes, self._max_outage_s, recorded, steady=self._steady)
             if operations is not None:
@@ -107,8 +110,6 @@ class Availability:
             **longest_bounds(writes),
             "write_outages": listed_outages(writes),
         }
-        if valid is False or any(e.observed >= MIN_OUTAGE_NS for _, e in writes.of_database()):
-            evidence["longest_outage"] = describe_longest(writes, self._limit_ns)  # for summaries
         evidence |= explain_longest(writes, recorded, self._reads, operations)
         if operations is not None:
             lost = self._lost_writes(recorded)
@@ -117,8 +118,6 @@ class Availability:
                 evidence["locked_out_s"] = round(sum(b - a for a, b in locked_out) / 1e9, 3)
             evidence = {**measured.evidence, **evidence}
             clauses.insert(1 if verdict.judged else 0, measured.why)
-            if hidden := describe_hidden_outage(evidence):
-                clauses.append(hidden)
             valid = valid if verdict.judged else measured.valid
             if valid is False and measured.valid is True:
                 # After a failed limit, this field excludes the write outages of every shard.
@@ -126,11 +125,12 @@ class Availability:
                 windows = [e.window for _, e in writes.of_database() if e.observed >= min_ns]
                 share = math.floor(operations.share_outside(windows) * 1e4) / 1e4
                 evidence["available"] = min(evidence["available"], share)
-        elif not verdict.judged and (gap_ns := _longest_silent_gap(writes, recorded)):
-            clauses.append(
-                "the longest time between two successful writes that spans the start of a "
-                f"fault was {gap_ns / 1e9:.3f} s"
-            )
+        elif self._program_outage is not None and writes.attempts:
+            lost = self._lost_writes(recorded)
+            gap = self._program_outage(recorded, lost or ())
+            evidence |= outage_evidence(gap, lists_losses=lost is not None)
+        if not verdict.judged:
+            clauses[-1] = describe_outage(evidence) or "no outage was observed"
         gaps = {e.what.where for e in recorded.events.of(BlindSpot) if e.what.observation == ACCESS}
         if gaps == {LOGIN} and self._steady:
             clauses.append("the database was not observed while it refused the harness's login")
@@ -186,19 +186,3 @@ def _qualified(verdict: Verdict, operations: PrimaryOperations, limit_ns: int) -
         why = f"{verdict.why}; the deliberate waits of {format_count(count, 'write')} are no outage"
         return replace(verdict, why=why, evidence={**verdict.evidence, "deliberate_waits": count})
     return verdict
-
-
-def _longest_silent_gap(writes: WriteOutages, recorded: Recorded) -> int:
-    """Return the longest gap between two successes that spans a fault's start and has no outage.
-
-    A library that waits for a primary sends nothing that could fail. Returns 0 without such a gap.
-    """
-    longest = 0
-    for shard, attempts in writes.attempts.items():
-        successes = attempts.successes.ended
-        recoveries = {each.recovered for each in writes.by_shard[shard]}
-        for fault in Faults.of(recorded):
-            after = bisect_right(successes, fault.began)
-            if 0 < after < len(successes) and successes[after] not in recoveries:
-                longest = max(longest, successes[after] - successes[after - 1])
-    return longest

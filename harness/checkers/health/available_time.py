@@ -1,7 +1,7 @@
 """Measures the share of the planned duration in which reads and writes succeeded."""
 
 from bisect import bisect_right
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from typing import Any, Final
 
 from msgspec.structs import replace
@@ -11,15 +11,14 @@ from harness.account.faults import Faults
 from harness.account.outages import MIN_OUTAGE_NS, Downtime
 from harness.account.primary_operations import PrimaryOperations
 from harness.checkers.health.driver_errors import count_driver_errors
-from harness.checkers.health.kept_write_gap import kept_write_evidence
-from harness.checkers.health.longest_outage import blocked_failover_of
+from harness.checkers.health.longest_outage import blocked_failover_of, outage_evidence
 from harness.checkers.health.outage_figures import MAX_STORED_OUTAGES
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.operations import Op, Pair
 from harness.history.recorded import Recorded
 from harness.spec import Spec
 from harness.wording import remedies
-from harness.wording.sentences import format_count, format_share, format_whole_percent
+from harness.wording.sentences import format_share, format_whole_percent
 
 # A run that was available for a smaller share of its time gets a warning.
 LOW_AVAILABILITY_SHARE: Final = 0.5
@@ -46,7 +45,8 @@ def measure_available_time(
     attempts = operations.attempts(operations.with_final)
     if not attempts.successes.ended:
         why = "no operation on the primary succeeded, so availability could not be measured"
-        return Verdict(valid=UNKNOWN, judged=False, why=why)
+        outage = _outage(operations, (), changed) if operations.writes else {}
+        return Verdict(valid=UNKNOWN, judged=False, why=why, evidence=outage)
     downtime = operations.downtime(operations.with_final)
     windows = sorted((a, b) for spans in downtime for a, b in spans if b - a >= MIN_OUTAGE_NS)
     recoveries = _recoveries(recorded, attempts.successes.ended)
@@ -69,6 +69,17 @@ def measure_available_time(
             "succeeded"
         )
     return Verdict(valid=True, judged=False, why=why, evidence=evidence)
+
+
+def _outage(
+    operations: PrimaryOperations,
+    lost: Collection[int],
+    changed: Callable[[Op], bool],
+    *,
+    lists_losses: bool = False,
+) -> dict[str, Any]:
+    gap = operations.longest_without_kept_write(lost, changed)
+    return outage_evidence(gap, lists_losses=lists_losses)
 
 
 def _rounded(share: float) -> float:
@@ -98,7 +109,7 @@ def _shares(
     if operations.refused_as_writes:
         shares["reads_refused_as_writes"] = operations.refused_as_writes
     if not operations.shows_writes:
-        shares[_WRITES_UNKNOWN] = True
+        shares |= {_WRITES_UNKNOWN: True, **_outage(operations, (), changed)}
     elif operations.writes:
         downtime = operations.write_downtime(operations.writes)
         shares["write_available"] = share(downtime)
@@ -116,7 +127,7 @@ def _shares(
             shares["kept_write_available"] = share(downtime)
         add_share_without_waits("write_available_without_waits", downtime)
         lists_losses = lost is not None and not operations.has_unread_writes()
-        shares |= kept_write_evidence(operations, calls, changed, lists_losses=lists_losses)
+        shares |= _outage(operations, calls, changed, lists_losses=lists_losses)
     shards = operations.by_shard(operations.all)
     if named := {
         name: share(operations.downtime(own, name)) for name, own in shards.items() if name
@@ -158,49 +169,31 @@ def with_settled_shares(checks: Mapping[str, Verdict]) -> Mapping[str, Verdict]:
     return {**checks, "availability": replace(check, evidence=evidence)}
 
 
-def describe_shares(evidence: Mapping[str, Any], separator: str = ", ") -> str:
-    """Return a phrase such as `100% for reads, 20% for writes`, with what each share leaves out."""
-    parts = []
+def describe_shares(evidence: Mapping[str, Any]) -> str:
+    """Return a phrase such as `100% for reads and 20% for writes, as shares of time`."""
+    shares = []
     if "read_available" in evidence:
-        notes = [*_wait_notes(evidence, "read", evidence["read_available"])]
-        if refused := evidence.get("reads_refused_as_writes"):
-            notes.append(f"apart from {format_count(refused, 'read')} refused as writes")
-        parts.append(_with_notes(f"{format_share(evidence['read_available'])} for reads", notes))
-    if (written := evidence.get("write_available")) is not None:
-        retained, notes = evidence.get("kept_write_available", written), []
-        if _UNCERTAIN in evidence:
-            notes.append("may include lost writes")
-        if format_share(retained) != format_share(written):
-            which = "all" if _UNCERTAIN in evidence else "lost"
-            notes.append(f"{format_share(written)} with {which} writes")
-        notes += _wait_notes(evidence, "write", retained)
-        shards = evidence.get("write_available_by_shard", {})
-        if shards and shards[worst := min(shards, key=shards.get)] < retained:
-            notes.append(f"{format_share(shards[worst])} in {worst}")
-        parts.append(_with_notes(f"{format_share(retained)} for writes", notes))
-    parts = parts or [f"{format_share(evidence['available'])} of the time"]
+        shares.append(f"{format_share(evidence['read_available'])} for reads")
+    if "write_available" in evidence:
+        share = evidence.get("kept_write_available", evidence["write_available"])
+        bound = "at most " if _UNCERTAIN in evidence else ""
+        shares.append(f"{bound}{format_share(share)} for writes")
+    if shares:
+        parts = [f"{' and '.join(shares)}, as {'shares' if shares[1:] else 'a share'} of time"]
+    else:
+        parts = [f"{format_share(evidence['available'])} of the time"]
     if _WRITES_UNKNOWN in evidence:
         parts.append("not measured for writes, because no operation is known to have written")
     if seconds := evidence.get("locked_out_s"):
         parts.append(f"not observed for {seconds:.1f} s, in which the login was refused")
-    return separator.join(parts)
+    return "; ".join(parts)
 
 
 def fault_share_suffix(evidence: Mapping[str, Any]) -> str:
-    """Return a suffix such as `; faults filled 69% of the run`; "" for a run without faults."""
+    """Return a suffix such as `; faults were active for 69% of the run`; "" without faults."""
     if (share := evidence.get("fault_share")) is None:
         return ""
-    return f"; faults filled {format_whole_percent(share)} of the run"
-
-
-def _wait_notes(evidence: Mapping[str, Any], kind: str, share: float) -> Iterator[str]:
-    without = evidence.get(f"{kind}_available_without_waits", share)
-    if format_share(without) != format_share(share):
-        yield f"{format_share(without)} without long waits"
-
-
-def _with_notes(text: str, notes: Sequence[str]) -> str:
-    return f"{text} ({', '.join(notes)})" if notes else text
+    return f"; faults were active for {format_whole_percent(share)} of the run"
 
 
 def low_availability_warning(

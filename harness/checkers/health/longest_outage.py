@@ -1,22 +1,22 @@
-"""Explains a run's longest write outage with what the clients and the monitors observed.
+"""States a run's outage, and explains it with what the clients and the monitors observed.
 
 A cause that nobody observed is left out, because a plausible default would read as a finding.
 """
 
 from collections import Counter
-from collections.abc import Container, Mapping
+from collections.abc import Container, Iterator, Mapping
 from typing import Any, Final
 
 import msgspec
 
 from harness.account.blocked_failovers import BlockedFailover, blocked_failover
+from harness.account.kept_writes import KeptWriteGap
 from harness.account.outages import MIN_OUTAGE_NS, RESOLUTION_NS, Outage
 from harness.account.primaries import Primaries
 from harness.account.primary_operations import PrimaryOperations
 from harness.account.primary_outages import monitors_reason
 from harness.account.write_outages import WriteOutages
 from harness.checkers.coverage import error_pattern
-from harness.checkers.health.kept_write_gap import describe_gap, format_gap, is_prolonged_by_loss
 from harness.history.event_types.elections import FailoverAwaited, FailoverBlocked
 from harness.history.recorded import Recorded
 from harness.history.results import PrincipalResult, Verdict
@@ -24,9 +24,42 @@ from harness.history.table import OperationTable
 from harness.history.values.routine_failures import is_routine_failure
 
 LONGEST_OUTAGE: Final = "Longest outage"
+SECONDS: Final = "without_kept_write_s"
+IS_OPEN: Final = "without_kept_write_is_open"
+IS_EXACT: Final = "without_kept_write_is_exact"
+DETAILS: Final = "without_kept_write_details"
 FIELD: Final = "longest_outage_details"
 BLOCKED: Final = "blocked_failover"
 CLUSTER_DOWN: Final = "CLUSTERDOWN"  # with this error, one shard's failure stops the others
+
+
+def outage_evidence(gap: KeptWriteGap | None, *, lists_losses: bool) -> dict[str, Any]:
+    """Return the evidence on a run's outage, which is exact only if every lost write is known."""
+    if gap is None:
+        return {SECONDS: 0.0, IS_OPEN: False, IS_EXACT: lists_losses}
+    return {
+        SECONDS: round(gap.length / 1e9, 3),
+        IS_OPEN: gap.is_open,
+        IS_EXACT: lists_losses and not gap.is_abandoned,
+        DETAILS: {"at_s": round(gap.since / 1e9, 3), "shard": gap.shard or None, "lost": gap.lost},
+    }
+
+
+def is_lower_bound(evidence: Mapping[str, Any]) -> bool:
+    return bool(evidence.get(IS_OPEN) or not evidence.get(IS_EXACT, True))
+
+
+def format_outage(evidence: Mapping[str, Any]) -> str:
+    """Return the outage as in `at least 7.7 s`; "" if it rounds to zero or was not measured."""
+    if not round(evidence.get(SECONDS, 0), 1):
+        return ""
+    return f"{'at least ' if is_lower_bound(evidence) else ''}{evidence[SECONDS]:.1f} s"
+
+
+def describe_outage(evidence: Mapping[str, Any]) -> str:
+    """Return a clause such as `the longest outage lasted 7.7 s`; "" without an outage."""
+    length = format_outage(evidence)
+    return length and f"the longest outage lasted {length}"
 
 
 def explain_longest(
@@ -85,7 +118,7 @@ def blocked_failover_of(checks: Mapping[str, Verdict]) -> BlockedFailover | None
 
 
 def _is_worth_explaining(outage: Outage) -> bool:
-    """A slow success is no outage, unless it is slow enough to appear beside the shares."""
+    """A slow success is no outage, unless it is slower than ordinary latency."""
     return outage.observed >= (MIN_OUTAGE_NS if outage.is_wait else RESOLUTION_NS)
 
 
@@ -102,35 +135,24 @@ def _commonest_error(attempts: OperationTable, outage: Outage) -> str | None:
 def longest_outage_results(checks: Mapping[str, Verdict]) -> list[PrincipalResult]:
     """Return the principal result on the longest outage, if the run had an outage."""
     evidence = checks["availability"].evidence if "availability" in checks else {}
-    clauses, length = [], ""
-    if details := evidence.get(FIELD):
-        length = f"{'at least ' if details['is_open'] else ''}{_seconds(details):.1f} s"
-        clauses = _describe_failures(details, length)
-    if gap := describe_hidden_outage(evidence):
-        clauses, length = [gap, *clauses], format_gap(evidence)
-    if not clauses:
+    if not (length := format_outage(evidence)):
         return []
+    shard = evidence.get(DETAILS, {}).get("shard")
+    clauses = [f"{length} in {shard}" if shard else length, *_explanations(evidence)]
     return [PrincipalResult(label=LONGEST_OUTAGE, text="; ".join(clauses), brief=length)]
 
 
-def describe_hidden_outage(evidence: Mapping[str, Any]) -> str:
-    """Return a clause about an outage that lost writes hid from the clients; "" without one."""
-    seen_s = _seconds(evidence[FIELD]) if FIELD in evidence else 0
-    return describe_gap(evidence) if is_prolonged_by_loss(evidence, seen_s) else ""
-
-
-def _seconds(details: Mapping[str, Any]) -> float:
-    return float(max(details["seconds"], details.get("proven_s", 0)))
-
-
-def _describe_failures(details: Mapping[str, Any], length: str) -> list[str]:
-    where = f" in {details['shard']}" if details["shard"] else ""
-    clauses = [f"writes{where} {'waited' if details['is_wait'] else 'failed'} for {length}"]
-    if error := details["error"]:
+def _explanations(evidence: Mapping[str, Any]) -> Iterator[str]:
+    """Yield what was observed while writes failed, if those failures are part of the outage."""
+    if not (failures := evidence.get(FIELD)):
+        return
+    since_s = evidence[DETAILS]["at_s"]
+    if not -failures["seconds"] < failures["at_s"] - since_s < evidence[SECONDS]:
+        return
+    if error := failures["error"]:
         # The first sentence of a server's message names the error, and the rest is advice.
-        clauses[0] += f', mostly with "{error.partition(". ")[0]}"'
-    if details.get(BLOCKED):
-        clauses.append(str(msgspec.convert(details[BLOCKED], BlockedFailover)))
-    elif BLOCKED not in details and (reason := details["monitors_reason"]):
-        clauses.append(reason)
-    return clauses
+        yield f'the most common error was "{error.partition(". ")[0]}"'
+    if failures.get(BLOCKED):
+        yield str(msgspec.convert(failures[BLOCKED], BlockedFailover))
+    elif BLOCKED not in failures and (reason := failures["monitors_reason"]):
+        yield reason

@@ -9,14 +9,12 @@ from harness.account.intervals import Window
 from harness.account.outages import MIN_OUTAGE_NS, Outage
 from harness.account.shards import Shards
 from harness.account.write_outages import WriteOutages
-from harness.checkers.health.outage_figures import describe_longest, longest_observed_s
+from harness.checkers.health.outage_figures import bounds_s
 from harness.checkers.health.stalls import Stalls
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.recorded import Recorded
 from harness.history.schema.reasons import Reason
 from harness.spec import NONE
-
-NO_OUTAGE = "no write outage was observed"
 
 
 def check_limit(
@@ -29,7 +27,7 @@ def check_limit(
     """
     limit_ns = round(limit_s * 1e9)
     allowed = f"the {limit_s:g} s that --max-unavailable allows"
-    why, evidence = describe_longest(writes, limit_ns) or NO_OUTAGE, _observed_lengths(writes)
+    why, evidence = _describe_bounds(writes, limit_ns), _observed_lengths(writes)
     outages = [each for _, each in writes.of_database()]
     of_clients = [each for _, each in writes.of_clients()]
 
@@ -80,6 +78,34 @@ def check_limit(
     return Verdict(valid=True, why=why, evidence=evidence)
 
 
+def _describe_bounds(writes: WriteOutages, limit_ns: int) -> str:
+    """State the bounds that the limit is compared with.
+
+    The wait for replies, and one client's outage, are added if only they exceed the limit.
+    """
+
+    def lasted(outages: Sequence[Outage]) -> str:
+        at_least_s, at_most_s = bounds_s(outages)
+        text = f"lasted at least {at_least_s:.3f} s"
+        if at_most_s is not None:
+            text = f"lasted {at_least_s:.3f} to {at_most_s:.3f} s"
+        waited = max(each.proven for each in outages)
+        if waited > limit_ns >= max(each.at_least for each in outages):
+            text += f", and writes waited {waited / 1e9:.3f} s for replies"
+        return text
+
+    clauses, stated_ns = [], 0
+    if found := list(writes.of_database()):
+        shard, worst = max(found, key=lambda each: each[1].proven)
+        where, stated_ns = f"in {shard} " if shard else "", worst.proven
+        clauses.append(f"the longest write outage {where}{lasted([each for _, each in found])}")
+    if found := list(writes.of_clients()):
+        client, worst = max(found, key=lambda each: each[1].proven)
+        if worst.proven > limit_ns >= stated_ns:
+            clauses.append(f"the longest write outage of {client} {lasted([worst])}")
+    return ", and ".join(clauses) or "no write outage was observed"
+
+
 def imposed_downtime(outage: Outage, recorded: Recorded) -> int:
     """Return for how long a generated schedule kept the only server down in an outage, in ns."""
     # A proven outage may have begun before the first failed write.
@@ -104,7 +130,8 @@ def _observed_lengths(writes: WriteOutages) -> dict[str, Any]:
     """Return the longest time from an attempt to the next success, in each scope."""
 
     def longest_s(outages: Sequence[Outage], attempts: Attempts) -> float:
-        if (seconds := longest_observed_s(outages)) >= MIN_OUTAGE_NS / 1e9:
+        seconds = max((each.observed for each in outages), default=0) / 1e9
+        if seconds >= MIN_OUTAGE_NS / 1e9:
             return seconds
         # These fields also count the waits that are too short to be listed as outages.
         return max(seconds, attempts.longest_wait(MIN_OUTAGE_NS) / 1e9)

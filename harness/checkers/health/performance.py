@@ -101,7 +101,7 @@ class Performance:
         if deliberate:
             evidence["deliberate_waits"] = deliberate
             omitted = f"; without the deliberate waits of {format_count(deliberate, 'operation')}"
-        why = f"the highest p99 latency of any kind of operation was {slowest[f]:g} ms ({f})"
+        why = f"the highest p99 latency was {slowest[f]:g} ms, for {f} operations"
         limit_ms = self._max_p99_s * 1000
         if slowest[f] > limit_ms:
             why = (

@@ -223,5 +223,5 @@ def recovery_results(checks: Mapping[str, Verdict]) -> Iterator[PrincipalResult]
         if check is not None and f"{field}_at_least_s" in check.evidence:
             text = _describe(check.evidence[f"{field}_at_least_s"], check.evidence[f"{field}_s"])
             if option := check.evidence.get("wait_with"):
-                text += f" ({option} waits for it)"
+                text += f"; {option} waits for it"
             yield PrincipalResult(label=label, text=text, valid=check.valid, checks=[name])

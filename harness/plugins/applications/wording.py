@@ -8,18 +8,13 @@ from harness.checkers.scope import omitted_operations
 from harness.history.record import RunRecord
 from harness.history.recorded import Recorded
 from harness.history.results import EXIT_CODE_CHECK, TIME_TO_RECOVER, Results, Verdict
-from harness.judging.briefs import describe_longest_outage
-from harness.plugins.applications.report.account import lost_writes
 from harness.plugins.applications.report.sections import complete, sections
 from harness.report.data import Document, OwnSections
 from harness.verdicts import FAILED
 from harness.wording.advice import Advice, suggest
 from harness.wording.check_reasons import reason_of
 from harness.wording.runs import Caveats, TerminalLines, Wording
-from harness.wording.sentences import format_count
 
-# Lost writes are listed for each term (a period with one primary), for at most this many terms.
-MAX_TERMS: Final = 5
 WRITE_COVERAGE: Final = "judged-keys"
 
 
@@ -108,7 +103,7 @@ class ApplicationWording(Wording):
         recovery = checks.get(TIME_TO_RECOVER)
         has_outage = recovery is not None and recovery.evidence.get("longest_s")
         return TerminalLines(
-            rows=[("program", exit_lines, None), ("lost", _lost_write_lines(results), "red")],
+            rows=[("program", exit_lines, None)],
             replaced_checks=[EXIT_CODE_CHECK] if exit_lines else [],
             notable_checks=[TIME_TO_RECOVER] if has_outage else [],
             gaps=_unchecked_traffic(checks),
@@ -165,18 +160,6 @@ def _exit_code_notes(results: Results) -> list[str]:
     ]
 
 
-def _lost_write_lines(results: Results) -> list[str]:
-    """Return a line for each term (a period with one primary) in which writes were lost.
-
-    At most `MAX_TERMS` terms are listed.
-    """
-    terms = [str(term) for term in lost_writes(results)]
-    if len(terms) <= MAX_TERMS:
-        return terms
-    others = format_count(len(terms) - MAX_TERMS, "other primary term")
-    return [*terms[:MAX_TERMS], f"more writes in {others}; the report lists them all"]
-
-
 def _interruptions(check: Verdict) -> str:
     waits = [each["waited_s"] for each in check.evidence["interruptions"]]
     return f"a connection could not write for up to {max(waits):.1f} s" if waits else check.why
@@ -195,7 +178,7 @@ def _session_state(check: Verdict) -> str:
 
 
 _FIGURES: Final[Mapping[str, Callable[[Verdict], str]]] = {
-    TIME_TO_RECOVER: describe_longest_outage,
+    TIME_TO_RECOVER: lambda check: check.why.partition("; ")[0],
     "interrupted": _interruptions,
     "others": _other_clients,
     "session-state": _session_state,

@@ -9,6 +9,7 @@ from contextlib import AbstractAsyncContextManager
 from pathlib import Path
 
 from harness.account.attempts import Attempt
+from harness.account.kept_writes import KeptWriteGap
 from harness.account.write_outages import WriteOutages
 from harness.checkers.verdict import Checker
 from harness.errors import UsageError
@@ -19,7 +20,7 @@ from harness.history.recorded import Recorded
 from harness.history.results import Results
 from harness.judging.checked_run import CheckedRun
 from harness.plugins.applications.checking.analysis import Analyzer
-from harness.plugins.applications.checking.attempts import application_attempts
+from harness.plugins.applications.checking.attempts import application_attempts, application_writes
 from harness.plugins.applications.checking.confirmation_results import (
     WithConfirmation,
     model_defects,
@@ -29,7 +30,11 @@ from harness.plugins.applications.checking.connections import (
     RetriedWritesChecker,
 )
 from harness.plugins.applications.checking.coverage_check import EnoughWritesChecked
-from harness.plugins.applications.checking.drivers.callers import CallerOutages, driver_attempts
+from harness.plugins.applications.checking.drivers.callers import (
+    CallerOutages,
+    driver_attempts,
+    driver_writes,
+)
 from harness.plugins.applications.checking.drivers.client_cache import FreshCache
 from harness.plugins.applications.checking.drivers.driver import AtMostOnceChecker
 from harness.plugins.applications.checking.error_replies import ErrorReplies
@@ -37,7 +42,11 @@ from harness.plugins.applications.checking.exit_code import ExitCode
 from harness.plugins.applications.checking.formatting import connection_of
 from harness.plugins.applications.checking.kept_writes import AcknowledgedWritesChecker
 from harness.plugins.applications.checking.linearizable_replies import LinearizableReplies
-from harness.plugins.applications.checking.program_outages import program_outages
+from harness.plugins.applications.checking.program_outages import (
+    Writes,
+    longest_without_kept_write,
+    program_outages,
+)
 from harness.plugins.applications.checking.redacted import with_redacted_checks
 from harness.plugins.applications.checking.replicas import ReplicaValuesChecker
 from harness.plugins.applications.checking.result import with_application_result
@@ -181,6 +190,14 @@ class Application(UsesCommands):
     def write_outages(self, recorded: Recorded, slow_ns: int, /) -> WriteOutages:
         return program_outages(self.write_attempts, recorded, slow_ns)
 
+    def writes(self, recorded: Recorded, lost: Sequence[Pair], /) -> Writes:
+        return application_writes(recorded, self.keys_of, lost)
+
+    def longest_without_kept_write(
+        self, recorded: Recorded, lost: Sequence[Pair], /
+    ) -> KeptWriteGap | None:
+        return longest_without_kept_write(recorded, self.writes(recorded, lost))
+
     def intended_wait_s(self, op: Op, /) -> float:
         return blocking_wait_s(recorded_commands.command_of(op).args)
 
@@ -241,3 +258,6 @@ class DriverWorkload(Application):
 
     def write_attempts(self, recorded: Recorded, /) -> Sequence[Attempt]:
         return driver_attempts(recorded)
+
+    def writes(self, recorded: Recorded, lost: Sequence[Pair], /) -> Writes:
+        return driver_writes(recorded, lost)

@@ -8,7 +8,7 @@ import pytest
 from harness.checkers.health.availability import Availability
 from harness.checkers.health.available_time import low_availability_warning
 from harness.checkers.verdict import UNKNOWN, Valid, Verdict
-from harness.history.events import Ended, FaultBegan, Primaries, SlotsSeen, operations
+from harness.history.events import Primaries, SlotsSeen, operations
 from harness.history.operations import History
 from harness.history.recorded import Recorded
 from harness.history.schema.reasons import Reason
@@ -155,18 +155,16 @@ def test_failed_limit_reports_write_outages_although_reads_succeeded(limit_s: fl
     run = overlapping([*writes, *map(read, range(10, 1990, 50))])
     verdict = Availability(limit_s, frozenset({"read"})).check(run)
     assert verdict.valid is False
-    assert (
-        "allows; available 100% for reads, 100% for writes (40.2% without long waits)"
-        in verdict.why
-    )
+    assert verdict.evidence["without_kept_write_s"] == 1.294
+    assert verdict.evidence["write_available_without_waits"] == pytest.approx(0.402, abs=1e-3)
     assert verdict.evidence["available"] < 0.5
 
 
 @pytest.mark.parametrize(
     ("ret", "why"),
     [
-        (400, "available 100% for reads, 87.7% for writes"),
-        (1300, "available 100% for reads, 51.2% for writes"),
+        (400, "available 100% for reads and 87.7% for writes"),
+        (1300, "available 100% for reads and 51.2% for writes"),
     ],
 )
 def test_successful_reads_do_not_hide_a_write_outage(ret: int, why: str) -> None:
@@ -196,7 +194,7 @@ def test_time_in_which_only_lost_writes_succeeded_is_not_available() -> None:
     run = overlapping([write(at, at) for at in range(0, 10_001, 100)])
     verdict = Availability(lost_writes=lambda run: run.pairs[20:80]).check(run)
     (headline,) = summarize({"availability": "Availability"}, {"availability": verdict})
-    assert headline.text == "40% for writes (100% with lost writes)"
+    assert headline.text == "40% for writes, as a share of time"
     assert "kept_write_available" not in Availability().check(run).evidence
 
 
@@ -207,19 +205,8 @@ def test_only_a_linearizable_run_ends_the_doubt_about_lost_writes(linearizable) 
     verdict = Availability().check(timeline((2, failover), requests=requests))
     checks = {"availability": verdict, "linearizable": Verdict(valid=linearizable, why="")}
     (headline,) = summarize({"availability": "Availability"}, checks)
-    note = "" if linearizable is True else " (may include lost writes)"
-    assert headline.text == f"100% for writes{note}"
-
-
-def test_gap_between_writes_around_a_fault_is_reported_for_applications() -> None:
-    """A client library may wait for a primary without failing, so only the gap shows the outage."""
-    recorded = overlapping([write(0, 1), write(1000, 1001), write(4000, 4001), write(9000, 9001)])
-    assert "apart" not in Availability(steady=False).check(recorded).why
-    for op in operations(FaultBegan(fault="kill", number=0), None, 0, 1500 * MS):
-        recorded.history.append(op)
-    recorded.history.extend(operations(Ended(), None, 0, 9002 * MS))
-    measured = Availability(steady=False).check(Recorded(recorded.history))
-    assert measured.why.endswith("that spans the start of a fault was 3.000 s")
+    bound = "" if linearizable is True else "at most "
+    assert headline.text == f"{bound}100% for writes, as a share of time"
 
 
 def test_a_shard_that_fails_is_not_hidden_by_another_one() -> None:
@@ -343,7 +330,7 @@ def test_missing_primary_of_a_single_shard_causes_a_warning() -> None:
     verdict = Availability(keys_of=lambda op: [op.value[0]]).check(
         Recorded(History([*history, *more]))
     )
-    assert "98.9% for writes (10% in s2)" in verdict.why
+    assert verdict.evidence["write_available_by_shard"]["s2"] == pytest.approx(0.1, abs=1e-3)
     assert "in s2 for only 10% of the time" in str(low_availability_warning(verdict))
 
 

@@ -93,7 +93,7 @@ class Provider:
 @pytest.mark.parametrize(
     ("limit_s", "valid", "waited_s", "text"),
     [
-        (None, UNKNOWN, 5.5, "not yet after 5.5 s (--max-degraded 20m waits for it)"),
+        (None, UNKNOWN, 5.5, "not yet after 5.5 s; --max-degraded 20m waits for it"),
         (600, False, 606, "not yet after 606.0 s"),
         (1200, True, 701, "after 700.5 to 701.5 s"),
     ],

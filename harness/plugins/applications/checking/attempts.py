@@ -1,6 +1,6 @@
 """Derives an application's attempts to write from its commands and its connection attempts."""
 
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterator, Sequence
 from functools import partial
 from typing import Final
 
@@ -10,6 +10,7 @@ from harness.account.service import POLL_DELAY_NS, ServiceState
 from harness.history.operations import Op, Pair
 from harness.history.recorded import Recorded
 from harness.plugins.applications.checking.formatting import connection_of
+from harness.plugins.applications.checking.program_outages import Writes
 from harness.plugins.applications.checking.splits import Split, splits
 from harness.plugins.applications.history.client_activity import ClientActivity
 from harness.redis.command_table import SCRIPTS, WRITE_REFUSALS, blocking_time_ns, changed_data
@@ -25,8 +26,19 @@ _STEP_NS: Final = PROMPT_NS // 4
 def application_attempts(
     recorded: Recorded, keys_of: Callable[[Op], Sequence[str]] = lambda op: ()
 ) -> list[Attempt]:
+    """Return the attempts for --max-unavailable, which excuses a process that was cut off."""
+    found = application_writes(recorded, keys_of, ()).attempts
+    for split in splits(recorded):
+        found = [kept for each in found if (kept := _without_cut_off_time(each, split))]
+    return found
+
+
+def application_writes(
+    recorded: Recorded, keys_of: Callable[[Op], Sequence[str]], lost: Sequence[Pair]
+) -> Writes:
     """Return the application's writes, and the failed attempts that reached no server."""
-    writes = list(_without_unproven_recoveries(list(sent_writes(recorded, keys_of))))
+    lost_calls = {pair.invoke.index for pair in lost}
+    writes = list(_without_unproven_recoveries(list(sent_writes(recorded, keys_of)), lost_calls))
     last_success = max((each.began for _, each in writes if each.ok), default=0)
     state, has_summary = ServiceState.of(recorded), bool(recorded.events.of(ClientActivity))
 
@@ -42,9 +54,7 @@ def application_attempts(
         )
 
     found = [*_failure_periods(recorded), *(w for pair, w in writes if not is_abandoned(pair, w))]
-    for split in splits(recorded):
-        found = [kept for each in found if (kept := _without_cut_off_time(each, split))]
-    return found
+    return Writes(found, {w for pair, w in writes if w.ok and pair.invoke.index in lost_calls})
 
 
 def _without_cut_off_time(attempt: Attempt, split: Split) -> Attempt | None:
@@ -103,9 +113,9 @@ def _shows_state_of_connection(pair: Pair) -> bool:
 
 
 def _without_unproven_recoveries(
-    writes: Sequence[tuple[Pair, Attempt]],
+    writes: Sequence[tuple[Pair, Attempt]], lost: Collection[int]
 ) -> Iterator[tuple[Pair, Attempt]]:
-    """Omit the successes of a node that has refused writes, until a success shows a write.
+    """Omit the successes of a node that has refused or lost writes, until a success shows a write.
 
     Such a node still runs a script that only reads, or deletes a missing key. If neither the reply
     nor the offsets show the effect of a command, it counts only if the node had refused it before.
@@ -116,7 +126,9 @@ def _without_unproven_recoveries(
     for pair, attempt in sorted(writes, key=lambda each: each[1].ended):
         if (done := pair.done) is None:
             continue
-        if not attempt.ok:
+        if pair.invoke.index in lost:
+            refused.setdefault(done.node, set()).add(_signature(pair))
+        elif not attempt.ok:
             if any(code in (done.error or "") for code in WRITE_REFUSALS):
                 refused.setdefault(done.node, set()).add(_signature(pair))
         elif done.node in refused:

@@ -15,7 +15,7 @@ import msgspec
 from harness.account.attempts import Attempt, Attempts
 from harness.account.outages import MIN_OUTAGE_NS, OutageFinder
 from harness.checkers.findings import Findings
-from harness.checkers.health.outage_figures import describe_longest, longest_bounds
+from harness.checkers.health.outage_figures import longest_bounds
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.columns import freeze
 from harness.history.operations import Pair
@@ -105,7 +105,7 @@ class InterruptionChecker:
         recovered = [each for each in found if each.until_s is not None]
         unrecovered = [each for each in found if each.until_s is None]
         outages = program_outages(self._attempts, recorded)
-        parts = [longest] if (longest := describe_longest(outages)) else []
+        parts = []
         if recovered:
             parts.append(
                 f"{len({each.connection for each in recovered})} of {len(writes)} connections had "

@@ -1,7 +1,7 @@
 """Checks that the callers of a driver (client library) recover when the database does."""
 
 from collections import Counter
-from collections.abc import Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from typing import Any, Final, NamedTuple
 
 from harness.account.attempts import Attempt, Attempts
@@ -9,15 +9,17 @@ from harness.account.outages import MIN_OUTAGE_NS, OutageFinder
 from harness.account.write_outages import WriteOutages
 from harness.checkers.deadlines import Deadline, max_recovery_of
 from harness.checkers.findings import seconds
-from harness.checkers.health.outage_figures import describe_longest, longest_bounds
+from harness.checkers.health.outage_figures import longest_bounds
 from harness.checkers.health.stalls import Stalls
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.columns import OPEN
+from harness.history.operations import Pair
 from harness.history.recorded import Recorded
 from harness.history.results import POSSIBLE_LABEL
 from harness.history.schema.reasons import Reason
-from harness.plugins.applications.checking.drivers.driver import calls_of
-from harness.plugins.applications.checking.program_outages import program_outages
+from harness.plugins.applications.checking.drivers.driver import calls_of, recorded_command
+from harness.plugins.applications.checking.drivers.driver_effects import command_of
+from harness.plugins.applications.checking.program_outages import Writes, program_outages
 from harness.plugins.applications.history.application import DriverCall, DriverCalled
 from harness.redis.command_table import WRITE_REFUSALS
 from harness.wording.sentences import format_count
@@ -50,29 +52,37 @@ def _started_at(calls: Sequence[DriverCall]) -> int:
 
 def driver_attempts(recorded: Recorded) -> list[Attempt]:
     """Return the calls that write, including those that failed without reaching a server."""
-    calls = calls_of(recorded)
-    started = _started_at(calls)
+    return driver_writes(recorded, ()).attempts
+
+
+def driver_writes(recorded: Recorded, lost: Sequence[Pair]) -> Writes:
+    """Return those attempts, and which of them sent a write that was `lost`."""
+    calls, lost_commands = calls_of(recorded), set(map(command_of, lost))
+    lost_calls = {
+        at
+        for at, call in enumerate(calls if lost else ())
+        if _succeeded(call) and recorded_command(call) in lost_commands
+    }
+    started, omitted = _started_at(calls), _no_ops_after_refusals(calls, lost_calls)
     until = _summary_of(recorded).until or recorded.healed_at or recorded.ended_at
-    return [
-        Attempt(
-            max(call.called, started),
-            ended,
-            _succeeded(call),
-            _key_of(call),
-            caller=call.caller,
+    attempts = {
+        at: Attempt(
+            max(call.called, started), ended, _succeeded(call), _key_of(call), caller=call.caller
         )
-        for call in _without_no_ops_after_refusals(calls)
-        if call.command[0] not in READS
+        for at, call in enumerate(calls)
+        if at not in omitted
+        and call.command[0] not in READS
         and (ended := until if call.returned is None else call.returned) >= started
-    ]
+    }
+    return Writes([*attempts.values()], {attempts[at] for at in lost_calls & attempts.keys()})
 
 
 def _key_of(call: DriverCall) -> str:
     return call.command[3 if call.command[0] == "EVAL" else 1]
 
 
-def _without_no_ops_after_refusals(calls: Sequence[DriverCall]) -> list[DriverCall]:
-    """Omit the scripts that changed nothing, from a refused write until the key's next write.
+def _no_ops_after_refusals(calls: Sequence[DriverCall], lost: Collection[int]) -> set[int]:
+    """Return the scripts that changed nothing, from a refused or lost write to the key's next one.
 
     A server that refuses writes still reports that a lock is held, or that a queue is empty.
     """
@@ -80,14 +90,14 @@ def _without_no_ops_after_refusals(calls: Sequence[DriverCall]) -> list[DriverCa
     for at, call in sorted(enumerate(calls), key=lambda each: each[1].returned or OPEN):
         if call.command[0] in READS:
             continue
-        if any(code in (call.error or "") for code in WRITE_REFUSALS):
+        if at in lost or any(code in (call.error or "") for code in WRITE_REFUSALS):
             refused.add(_key_of(call))
         elif _succeeded(call) and _key_of(call) in refused:
             if call.command[0] == "EVAL" and not call.value:
                 omitted.add(at)
             else:
                 refused.remove(_key_of(call))
-    return [call for at, call in enumerate(calls) if at not in omitted]
+    return omitted
 
 
 class Outage(NamedTuple):
@@ -145,9 +155,7 @@ class CallerOutages:
             )
             if verdict.headline:  # a headline about the same callers replaces their count
                 uncounted = 0 if named == len(unrecovered) else len(unrecovered)
-                verdict.why = "; ".join(
-                    [verdict.headline, *_clauses(calls, found, writes, uncounted)]
-                )
+                verdict.why = "; ".join([verdict.headline, *_clauses(calls, found, uncounted)])
         if summary.client is not None:
             verdict.why += f"; the client was constructed as {summary.client}"
             verdict.evidence["client"] = summary.client
@@ -166,7 +174,7 @@ class CallerOutages:
 
 def _measure(calls: Sequence[DriverCall], found: Sequence[Outage], writes: WriteOutages) -> Verdict:
     never_recovered = sorted(each.caller for each in found if each.until is None)
-    why = "; ".join(_clauses(calls, found, writes, len(never_recovered))) or (
+    why = "; ".join(_clauses(calls, found, len(never_recovered))) or (
         f"none of the library's {_count_callers(calls)} had a call that failed or took "
         f"{SLOW_CALL_NS / 1e9:g} s or longer"
     )
@@ -180,19 +188,16 @@ def _measure(calls: Sequence[DriverCall], found: Sequence[Outage], writes: Write
     return Verdict(valid=bool(calls) or UNKNOWN, judged=False, why=why, evidence=evidence)
 
 
-def _clauses(
-    calls: Sequence[DriverCall], found: Sequence[Outage], writes: WriteOutages, unrecovered: int
-) -> list[str]:
+def _clauses(calls: Sequence[DriverCall], found: Sequence[Outage], unrecovered: int) -> list[str]:
     """Describe the outages. `unrecovered` is the number of callers to report as never recovered."""
     recovered = [(each.until - each.since, each) for each in found if each.until is not None]
-    parts = [of_writes] if (of_writes := describe_longest(writes)) else []
+    parts = []
     if recovered:
-        longest_ns, longest = max(recovered)
-        length = "" if of_writes else f"{seconds(longest_ns)}, "
+        _, longest = max(recovered)
         parts.append(
             f"{len({each.caller for _, each in recovered})} of {_count_callers(calls)} "
             f"had calls that failed or took {SLOW_CALL_NS / 1e9:g} s or longer (longest: "
-            f"{length}caller {longest.caller}, starting at {seconds(longest.since)})"
+            f"caller {longest.caller}, starting at {seconds(longest.since)})"
         )
     if unrecovered:
         parts.append(f"{format_count(unrecovered, 'caller')} never got a successful reply again")

@@ -40,7 +40,7 @@ def calls_of(recorded: Recorded) -> list[DriverCall]:
     return [call for event in recorded.events.of(DriverCalled) for call in event.what.calls]
 
 
-def _recorded_command(call: DriverCall) -> tuple[str, ...]:
+def recorded_command(call: DriverCall) -> tuple[str, ...]:
     """Return a call's command as the recorder stores it: EVAL becomes EVALSHA."""
     first, *others = call.command
     if first == "EVAL":
@@ -82,7 +82,7 @@ class AtMostOnceChecker:
         counts = Counter(calls=0, sent_again=0, failed=0, failed_but_done=0, perhaps_twice=0)
         suspect: DriverCall | None = None
         for call in calls_of(recorded):
-            attempts = sent.get(_recorded_command(call), [])
+            attempts = sent.get(recorded_command(call), [])
             attempt_effects = [effects[group_of(p.invoke)].took_effect(p) for p in attempts]
             known, unknown = attempt_effects.count(True), attempt_effects.count(None)
             reported_no_effect = (

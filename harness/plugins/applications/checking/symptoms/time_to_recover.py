@@ -5,7 +5,7 @@ from typing import Final
 import msgspec
 
 from harness.account.outages import RESOLUTION_NS, Outage
-from harness.checkers.health.outage_figures import bounds_s, describe_longest, longest_bounds
+from harness.checkers.health.outage_figures import bounds_s, longest_bounds
 from harness.checkers.verdict import Verdict
 from harness.history.recorded import Recorded
 from harness.plugins.applications.checking.attempts import application_attempts
@@ -89,9 +89,8 @@ class TimeToRecover(ClientCheck):
         worst = outages[0]
         outcome = "recovered" if worst.recovered else "had not recovered"
         verdict.why = (
-            f"{describe_longest(writes)}; callers {outcome}, and waited "
-            f"{worst.after_database_s:.1f} s after the database was back "
-            f"({_CAUSES.get(worst.cause, worst.cause)} from {worst.since_s:.1f} s)"
+            f"callers {outcome}, and waited {worst.after_database_s:.1f} s after the database was "
+            f"back; they saw {_CAUSES.get(worst.cause, worst.cause)} from {worst.since_s:.1f} s"
         )
         if recovery.cached:
             verdict.why += "; the time that --dns-ttl allows counts as the database's downtime"

@@ -24,8 +24,8 @@ def test_the_backoff_after_the_restart_is_the_clients_share(tmp_path):
     run.refuse([2.1, 2.3, 2.7, 3.5])
     run.call(5.1, run.connect(5.1), "SET a 1")
     assert run.verdicts(6)["time-to-recover"].why == (
-        "the longest write outage lasted 1.400 to 5.101 s; callers recovered, and waited 1.1 s "
-        "after the database was back (refused connections from 2.1 s)"
+        "callers recovered, and waited 1.1 s after the database was back; they saw refused "
+        "connections from 2.1 s"
     )
 
 
@@ -44,7 +44,7 @@ def test_reads_and_other_shards_do_not_end_an_outage_of_writes(tmp_path):
     run.calls(every(0.1, 4.05, 9), run.connect(4, "n4"), "SET b 1")
     (outage,) = run.activity().outages
     assert (outage.since, outage.until, outage.recovered) == (ns(4), ns(8.901), None)
-    assert "at least 4.901 s; callers had not recovered" in run.verdicts(9)["time-to-recover"].why
+    assert "callers had not recovered, and waited 4.9 s" in run.verdicts(9)["time-to-recover"].why
 
 
 def test_a_late_reply_is_an_outage_unless_the_command_blocks(tmp_path):
