@@ -12,6 +12,7 @@ from harness.checkers.finding_table import Row, TableBuilder
 from harness.checkers.ranking import Priority, Ranking
 from harness.checkers.verdict import Verdict
 from harness.history.columns import freeze
+from harness.history.evidence import conforming
 from harness.history.operations import Pair
 from harness.history.recorded import Recorded
 from harness.verdicts import Basis
@@ -28,6 +29,7 @@ from harness.violations.wording import (
     subject,
 )
 from harness.wording.names import key_label
+from harness.wording.sentences import format_value
 
 __all__ = [
     "Finding",
@@ -36,6 +38,7 @@ __all__ = [
     "answered_by",
     "at_node",
     "ended",
+    "findings_of",
     "format_violation_count",
     "keys_of",
     "nodes_of",
@@ -104,6 +107,11 @@ class _Candidate(msgspec.Struct, kw_only=True):
     finding: Finding | None = None
 
 
+def findings_of(verdict: Verdict) -> list[Finding]:
+    """Return the violations that a check stored in detail."""
+    return conforming(verdict.evidence, "findings", list[Finding]) or []
+
+
 def violation_count(failed: Verdict) -> int:
     """Return the number of violations that a failed check counted or lists, and at least 1."""
     # A user's evidence may have any shape.
@@ -119,7 +127,7 @@ class Findings:
     def __init__(self, recorded: Recorded, without: Collection[str] = ()) -> None:
         """Start an empty collection that ignores the kinds of violation listed in `without`."""
         self._ignored_kinds = without
-        self.ignored = 0  # the number of violations of these kinds
+        self.ignored = Counter[str]()  # the violations of these kinds
         self._table = TableBuilder(recorded)
         self._ranking = Ranking.of(recorded)
         self._types: dict[str, ViolationType] = {}  # by type id
@@ -183,7 +191,8 @@ class Findings:
 
         Args:
             type: The type of violation, as defined in table.toml of `harness.violations`.
-            involved: The operations of the counterexample, each with a description.
+            involved: The operations of the counterexample, each with a description. Any other
+                operation that the templates receive is added to them.
             key: The key that the violation's message starts with.
             keys: The affected keys, if they are neither `key` nor those of the operations.
             nodes: Affected nodes in addition to those of the operations.
@@ -198,7 +207,8 @@ class Findings:
         described, extra_rows = list(involved), list(more)
 
         def describe() -> Finding:
-            finding = self._finding(type, described, extra_rows)
+            cited = _unlisted([first, wrong, *fields.values()], described, extra_rows)
+            finding = self._finding(type, [*described, *cited], extra_rows)
             if keys is not None or key is not None:
                 finding.keys = [key] if keys is None else list(keys)
             finding.nodes = list(dict.fromkeys([*nodes, *finding.nodes]))
@@ -289,7 +299,7 @@ class Findings:
     ) -> None:
         """Count a violation, and hold it until it is known whether to store it in detail."""
         if type.kind in self._ignored_kinds:
-            self.ignored += 1
+            self.ignored[type.kind] += 1
             return
         self.count(type, 1)
         lost_indices = [pair.invoke.index for pair in lost]
@@ -365,6 +375,19 @@ class Findings:
             evidence["others"] = {kind: _delta_encode(indices) for kind, indices in by_kind.items()}
             evidence["others_by_id"] = {id: _delta_encode(indices) for id, indices in by_id.items()}
         return evidence
+
+
+def _unlisted(
+    fields: Iterable[Any], involved: Iterable[tuple[Pair, str]], more: Iterable[Row]
+) -> list[tuple[Pair, str]]:
+    """Describe the operations among a template's fields that a counterexample does not list."""
+    listed = {pair.invoke.index for pair, _ in involved} | {row.index for row in more}
+    cited = {each.invoke.index: each for each in fields if isinstance(each, Pair)}
+    return [
+        (pair, f"{pair.invoke.f} {format_value(pair.value)}")
+        for index, pair in cited.items()
+        if index not in listed
+    ]
 
 
 def keys_of(pairs: Iterable[Pair]) -> list[Any]:

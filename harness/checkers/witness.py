@@ -188,8 +188,26 @@ class Witness(msgspec.Struct, frozen=True, kw_only=True):
             keys += [key for read, case in first.cases() for key in (read.key, *case.keys)]
         return frozenset(map(str, keys))
 
+    def assert_cites_own_operations(self) -> None:
+        """Assert that the explanation cites only `operations`, before it is stored.
+
+        Stored counterexamples of earlier releases and of user-defined checks are exempt.
+        """
+        edges = (each for edge in self.edges for each in (edge, *edge.premises()))
+        cited: set[int | None] = {index for edge in edges for index in edge.operations}
+        for order in self.orders:
+            cited.update(order.order, (each["index"] for each in order.next))
+        for first in self.unexplained:
+            cited.add(first.operation)
+            cited.update(each.operation for case in first.cases() for each in case)
+        if self.diagnosis is not None:
+            cited.update([self.diagnosis.first, self.diagnosis.wrong])
+        outside = cited - {*self.operations, None, -1}  # None and -1 stand for the initial state
+        assert not outside, f"operations {outside} are cited outside the counterexample"
+
     def as_json(self) -> dict[str, Any]:
         """Return the counterexample in the format of results.json. `shown` must not be empty."""
+        self.assert_cites_own_operations()
         return {
             "key": self.key,
             "sentence": self.sentence,
@@ -209,13 +227,24 @@ def as_evidence(witness: Witness) -> dict[str, Any]:
     Counterexamples that also describe their operations (`shown`) are stored in the list `witnesses`
     instead.
     """
+    witness.assert_cites_own_operations()
     steps = [edge.as_json() for edge in witness.edges]
     found = ({"cycle": steps} if steps else {}) | {"contradicted_by": list(witness.operations)}
     return found | (witness.diagnosis.as_json() if witness.diagnosis else {})
 
 
 def witnesses(evidence: Mapping[str, Any]) -> list[Witness]:
-    """Parse the counterexamples in a verdict's evidence. User-defined checks may omit fields."""
+    """Parse the counterexamples in a verdict's evidence. User-defined checks may omit fields.
+
+    Evidence with another layout has no counterexamples, because a user's check may store anything.
+    """
+    try:
+        return _parse_witnesses(evidence)
+    except LookupError, TypeError, AttributeError, msgspec.ValidationError:
+        return []
+
+
+def _parse_witnesses(evidence: Mapping[str, Any]) -> list[Witness]:
     found = [
         Witness(
             operations=[each["index"] for each in stored.get("operations", ())],
@@ -235,7 +264,7 @@ def witnesses(evidence: Mapping[str, Any]) -> list[Witness]:
         edges = [msgspec.convert(step, Edge) for step in evidence.get("cycle", ())]
         found.append(
             Witness(
-                operations=evidence["contradicted_by"],
+                operations=msgspec.convert(evidence["contradicted_by"], list[int]),
                 edges=edges,
                 diagnosis=_parse_diagnosis(evidence),
                 unexplained=msgspec.convert(evidence.get("unexplained", ()), list[UnexplainedRead]),

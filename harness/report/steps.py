@@ -64,6 +64,9 @@ class Step(msgspec.Struct, frozen=True, kw_only=True):
 def operation_step(
     o: Operation, style: picture.DrawingStyle, *, kind: str = "did", then: str = ""
 ) -> Step:
+    if o.expiry and o.expiry == (o.meaning or o.lines):  # no client sent it, at no recorded time
+        what = ", ".join(o.expiry)
+        return Step(kind=kind, what=what, time=o.call, then=then, operations=[o.index])
     # Omit the note on the outcome, such as "failed", if the step's result text starts with it.
     ending = "" if then.startswith(o.ending) else o.ending
     return Step(
@@ -84,15 +87,19 @@ def order_steps(
 
     Then yield a step for each operation that cannot come next.
     """
-    for i, (index, state) in enumerate(zip(order.order, order.states, strict=False)):
+
+    def part_after(applied: Sequence[int], index: int) -> Operation:
         o = by_index[index]
-        if o.parts:
-            lines = o.parts[order.order[:i].count(index)]
-            o = msgspec.structs.replace(o, meaning=lines)
+        remaining = o.parts[applied.count(index) :] if o.parts else ()
+        return msgspec.structs.replace(o, meaning=remaining[0]) if remaining else o
+
+    for i, (index, state) in enumerate(zip(order.order, order.states, strict=False)):
+        o = part_after(order.order[:i], index)
         readable = state and DEFAULT_REPR not in state
         yield operation_step(o, style, then=f"the state is {state}" if readable else "")
     for each in order.next:
-        yield operation_step(by_index[each["index"]], style, kind="stuck", then=each["why"])
+        o = part_after(order.order, each["index"])
+        yield operation_step(o, style, kind="stuck", then=each["why"])
 
 
 def edge_steps(edges: Sequence[Edge], by_index: Mapping[int, Operation]) -> Iterator[Step]:

@@ -43,11 +43,9 @@ class TransactionTable(NamedTuple):
 
 
 def transaction_table(explanation: Explanation, recorded: Recorded) -> TransactionTable:
-    """Return every operation that the pictures or the steps of an explanation link to."""
-    indices = {o.index for o in explanation.operations}
-    indices.update(index for step in explanation.before for index in step.operations)
+    """Return every operation of an explanation's counterexample."""
     wrong = {o.index for o in explanation.operations if o.kind == "stuck"}
-    pairs = [recorded.by_index[index] for index in sorted(indices)]
+    pairs = [recorded.by_index[index] for index in sorted({*explanation.counterexample})]
     times = format_times([pair.invoke.time for pair in pairs])
     rows = [
         TransactionRow(

@@ -202,7 +202,7 @@ def test_an_expiry_is_described_as_a_lease_only_for_the_lease_model() -> None:
         return action_text(Entry("expire", ("k", 17), False, 0, OPEN, model=model))
 
     assert "lease" in expiry(Lease())
-    assert expiry(load("harness.models", "redis")()) == "had set k, which was due to expire"
+    assert expiry(load("harness.models", "redis")()) == "k was due to expire"
 
 
 def headline_for_stale_read_at_n2(*events):

@@ -133,14 +133,13 @@ def explain_cycle(
         :MAX_FACT_TRANSACTIONS
     ]
     if facts := Facts(observed, involved).contradiction(CAUSALITY):
-        shown = {t for fact in facts for each in fact.all() for t in (each.before, each.after)}
-        return SessionViolation(explanations.explain_cycle(observed, facts), sorted(shown))
+        return SessionViolation(*explanations.explain_cycle(observed, facts))
     names = observed.transactions
     clauses = []
     for edge in edges:
         one, other = names[edge.before].name, names[edge.after].name
         clauses.append(f"{one} precedes {other}, because {_explain_edge(operations, edge, why)}")
-    return SessionViolation("; ".join(clauses), sorted({edge.before for edge in edges}))
+    return SessionViolation("; ".join(clauses), sorted({*readers, *(e.before for e in edges)}))
 
 
 def _explain_edge(operations: Operations, edge: Edge, why: Reasons) -> str:

@@ -39,7 +39,8 @@ def _shown_calls(violation: ConvergenceViolation) -> tuple[list[Call], int]:
     wrong = violation.wrong
     context = [c for c in violation.context if violation.elements or c.start < wrong.end]
     is_abbreviated = len(context) > MAX_SHOWN_ADDS
-    shown = [wrong, violation.first or wrong, *(() if is_abbreviated else context)]
+    cited = [each for each in violation.fields.values() if isinstance(each, Call)]
+    shown = [wrong, violation.first or wrong, *cited, *(() if is_abbreviated else context)]
     involved = {call.start: call for call in shown}
     return [involved[start] for start in sorted(involved)], len(context) if is_abbreviated else 0
 

@@ -213,7 +213,7 @@ class _QueueHistory:
             ]
             rows = [*_push_rows(e), *uses, *left]
             first = min((*e.pops, *e.reads), key=lambda p: p.done.index if p.done else OPEN)
-            shown = rows if uses else [*rows, (first, f"read {e.name}")]
+            shown = rows if first in e.pops else [*rows, (first, f"read {e.name}")]
             if e.push is None or first.done is None or e.push.invoke.index > first.done.index:
                 self._report_violation(ELEMENT_NEVER_PUSHED, *shown, value=e.name, wrong=first)
             elif e.push.type == "fail":

@@ -31,7 +31,6 @@ from harness.checkers.isolation.graph import (
     KEYTIME,
     KINDS,
     RW,
-    WW,
     Graph,
     strongly_connected_components,
 )
@@ -113,19 +112,9 @@ class ExcerptChecker:
 
     def _cycle_result(self, facts: Sequence[Fact], level: str) -> LevelResult:
         edges = [self._edge_from_fact(fact) for fact in facts]
-        facts_and_premises = [each for fact in facts for each in fact.all()]
-        shown = {t for fact in facts_and_premises for t in (fact.before, fact.after)}
-        # The order of two appends is visible only in the read that revealed it, so show that read.
-        shown |= {
-            self.observed.versions[fact.key].reader
-            for fact in facts_and_premises
-            if fact.kind == WW
-        }
+        why, shown = explanations.explain_cycle(self.observed, facts)
         operations = self._invocation_indices(shown)
-        name, why = (
-            cycle_name(facts, snapshots=LEVELS[level].snapshots),
-            explanations.explain_cycle(self.observed, facts),
-        )
+        name = cycle_name(facts, snapshots=LEVELS[level].snapshots)
         anomaly = {"why": why, "operations": operations}
         return LevelResult(False, why, name, operations, edges, anomaly)
 

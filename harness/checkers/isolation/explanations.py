@@ -48,12 +48,17 @@ def transaction_namer(*, timed: bool = True) -> TransactionNamer:
 # --- explanations of dependency cycles
 
 
-def explain_cycle(observed: AnalyzedHistory, facts: Sequence[Fact]) -> str:
-    """Explain a cycle in one sentence."""
+def explain_cycle(observed: AnalyzedHistory, facts: Sequence[Fact]) -> tuple[str, list[int]]:
+    """Explain a cycle in one sentence. Also return all transactions that its clauses can name."""
+    every = [each for fact in facts for each in fact.all()]
+    shown = {t for fact in every for t in (fact.before, fact.after, fact.reader or INITIAL)}
+    # The order of two appends is visible only in the read that revealed it, so show that read.
+    shown |= {observed.versions[fact.key].reader for fact in every if fact.kind == WW}
     # Start at an rw edge, if any, so that the sentence begins with the read that missed a write.
     begin = next((i for i, fact in enumerate(facts) if fact.kind == RW), 0)
     facts = [*facts[begin:], *facts[:begin]]
-    return _join_clauses(lambda name: _cycle_clauses(observed, facts, name))
+    sentence = _join_clauses(lambda name: _cycle_clauses(observed, facts, name))
+    return sentence, sorted(shown - {INITIAL})
 
 
 def _cycle_clauses(

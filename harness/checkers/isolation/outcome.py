@@ -3,6 +3,8 @@
 from collections.abc import Mapping, Sequence
 from typing import Any, Final, NamedTuple
 
+import msgspec
+
 from harness.checkers import witness
 from harness.verdicts import Valid
 
@@ -79,7 +81,10 @@ class LevelResult(NamedTuple):
         evidence: dict[str, Any] = {}
         if self.operations:
             found = witness.Witness(
-                operations=sorted(self.operations), edges=self.cycle, diagnosis=self.diagnosis
+                operations=sorted(self.operations),
+                edges=self.cycle,
+                diagnosis=self.diagnosis,
+                unexplained=msgspec.convert(self.reads, list[witness.UnexplainedRead]),
             )
             evidence |= witness.as_evidence(found)
         return evidence | ({"unexplained": self.reads} if self.reads else {})

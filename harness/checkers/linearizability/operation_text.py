@@ -51,11 +51,20 @@ def noun_of_key(fs: Iterable[str], model: Model | None = None) -> str:
 
 def describe_operation(e: Entry) -> str:
     """Describe an operation with its client and node, such as `client 1 wrote 3 at n1`."""
-    return f"{process_text(e)} {action_text(e)}{node_suffix(e)}"
+    return f"{client_and_action(e)}{node_suffix(e)}"
 
 
-def process_text(e: Entry) -> str:
-    return client_name(e.pair.invoke.process) if e.pair is not None else "a client"
+def client_and_action(e: Entry) -> str:
+    """Describe an operation with its client, such as `client 1 wrote 3`. An expiry has none."""
+    if is_expiry(e):
+        return action_text(e)
+    client = client_name(e.pair.invoke.process) if e.pair is not None else "a client"
+    return f"{client} {action_text(e)}"
+
+
+def is_expiry(e: Entry) -> bool:
+    """Return whether an entry is the end of a TTL, which the checker infers and no client sends."""
+    return e.f == "expire" and (e.value is None or _is_pair(e.value))
 
 
 def node_suffix(e: Entry) -> str:
@@ -209,13 +218,13 @@ def _describe_release(e: Entry, value: Any) -> str:
 
 def _describe_expiry(e: Entry, value: Any) -> str:
     """Describe an expiry as *due*: no client observes it, and the checker infers it from a TTL."""
-    if value is None:
-        return "had set a value that was due to expire"
-    if not _is_pair(value):
+    if not is_expiry(e):
         return _generic_text(e, value)
+    if value is None:
+        return "the value was due to expire"
     if isinstance(e.model, Lease):
-        return f"had a lease for owner {format_value(value[0])} that was due to expire"
-    return f"had set {format_value(value[0])}, which was due to expire"
+        return f"the lease of owner {format_value(value[0])} was due to expire"
+    return f"{format_value(value[0])} was due to expire"
 
 
 # The operations that have their own wording, by name. `cas` stands for every name that begins with

@@ -6,6 +6,8 @@ The counterexample has the operations, their longest linearizable prefixes and a
 from collections.abc import Hashable, Sequence
 from typing import Any, NamedTuple
 
+from msgspec.structs import replace
+
 from harness.checkers.linearizability.diagnosis import Diagnoser, Timeline, prefix_text
 from harness.checkers.linearizability.entry import Entry
 from harness.checkers.linearizability.key_history import KeyHistory
@@ -107,15 +109,15 @@ def witness_of(
     returned = [e for e in core.entries if e.ret != OPEN]
     stuck = max(returned or core.entries, key=lambda e: e.call)
     prefixes = longest_prefixes(core, model)
-    diagnosis, sentence = Diagnoser(core, key, history).diagnose(stuck, prefixes)
+    diagnosis, sentence, entries = Diagnoser(core, key, history).diagnose(stuck, prefixes)
     return _build_witness(
-        core.entries,
+        entries,
         stuck,
         prefixes,
         key=key,
         sentence=sentence,
         diagnosis=_refined(diagnosis, recorded),
-        words=Timeline(core).lines(),
+        words=Timeline(replace(core, entries=entries)).lines(),
         later=core.initial is not None,
         minimal=core.minimal,
     )
@@ -157,7 +159,7 @@ def witness_of_transactions(
     )
     if found is None and not anomaly.name:
         found = diagnoser.generic_diagnosis(last)
-    diagnosis = _refined(anomaly.diagnosis if found is None else found[0], recorded)
+    diagnosis = _refined(anomaly.diagnosis if found is None else found.diagnosis, recorded)
     if anomaly.is_stale_read and diagnosis.id == "lost-write":
         anomaly = anomaly._replace(is_lost=True)
     is_violation = anomaly.valid is False

@@ -37,7 +37,6 @@ class MissingValue(NamedTuple):
         wrong: The incorrect read.
         known: The access by `first`, with the value that is missing.
         seen: The access by `wrong`, with the value that it returned instead.
-        returned_by: An operation that was invoked after `wrong` and shows the value.
         may_be_lost: No later operation shows the value or might show it, and no overwrite explains
             its absence.
         is_lost: `may_be_lost` holds, and the last reply about the key is a read with the same
@@ -49,7 +48,6 @@ class MissingValue(NamedTuple):
     wrong: Entry
     known: Access
     seen: Access
-    returned_by: Entry | None = None
     may_be_lost: bool = False
     is_lost: bool = False
 
@@ -192,7 +190,7 @@ def _with_later_replies(history: KeyHistory, found: MissingValue) -> MissingValu
     for e in (each for each in candidates if completion_index(each) != OPEN):
         shows = _reply_shows_effect(history, e, known)
         if shows:
-            return found._replace(returned_by=e)
+            return found
         may_be_lost = may_be_lost and shows is not None
     may_be_lost = may_be_lost and (known.collection or not _may_be_overwritten(history, found))
     return found._replace(

@@ -50,6 +50,7 @@ class Operation(msgspec.Struct, frozen=True, kw_only=True):
         place: Its position in an order of operations, if it has one.
         parts: The label lines of each occurrence, if the operation occurs twice in an order, as
             when a lock is acquired and its lease later expires.
+        expiry: The label lines of an expiry that the checker inferred from the operation's TTL.
         client: The display name of its client, if that is not derived from `process` alone.
         meaning: The label in the model's terms, if `lines` are commands and replies.
         remark: What the reply shows, such as "41 is missing".
@@ -70,6 +71,7 @@ class Operation(msgspec.Struct, frozen=True, kw_only=True):
     values: tuple[str, ...] = ()
     place: str = ""
     parts: tuple[list[str], ...] = ()
+    expiry: Sequence[str] = ()
     client: str = ""
     meaning: Sequence[str] = ()
     remark: str = ""
@@ -127,14 +129,10 @@ def operation(
     invoke, done = pair.invoke, pair.done
     evidence = evidence or {"f": invoke.f, "value": pair.value, "outcome": pair.type}
     is_list = isinstance(evidence["value"], list)
-    if (
-        evidence["f"] == "expire"
-        and invoke.f not in LOCK_OPERATIONS
-        and is_list
-        and evidence["value"]
-    ):
-        # the model's expiry operation, for a command that has set a TTL
-        did = did or f"{evidence['value'][0]} may expire"
+    is_expiry = evidence["f"] == "expire" and invoke.f != "expire"  # inferred from a TTL
+    if is_expiry and invoke.f not in LOCK_OPERATIONS:
+        expiring = evidence["value"][0] if is_list and evidence["value"] else "the value"
+        did = did or f"{expiring} may expire"
     if keyed:
         key, value = evidence["value"]
         did, _, rest = operation_label_lines({**evidence, "value": value})[0].partition(" ")
@@ -166,6 +164,7 @@ def operation(
         process=str(invoke.process),
         kind=kind,
         lines=lines,
+        expiry=lines if is_expiry else (),
         at=at,
         ending=ending,
         whole=f"{description}\nvalue {conceal(str(pair.value))[:MAX_VALUE_CHARS]}",
