@@ -83,7 +83,8 @@ def _fails(check: str, checks_of: Callable[[Entry], Sequence[str]]) -> Outcome:
 
 
 def _failed_checks(run: Entry) -> list[str]:
-    return run.failed + _failed_by_rule(run)
+    """Return the checks that failed the verdict or a gate. An application has its own count."""
+    return run.failed + (_failed_by_rule(run) if run.gate == "failed" else [])
 
 
 def _failed_by_rule(run: Entry) -> list[str]:
