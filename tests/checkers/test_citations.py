@@ -4,6 +4,7 @@ import html
 import json
 import re
 from pathlib import Path
+from typing import Any
 
 import pytest
 
@@ -44,8 +45,8 @@ NAMES_BY_PHRASE = {
 CITATION = re.compile(rf"client (\d+) ({'|'.join(NAMES_BY_PHRASE)})\b")
 
 
-def public_cases() -> list:
-    """Return each invalid history with its options. CI checks small files, and a tenth of etcd's."""
+def public_cases() -> list[Any]:
+    """Return each invalid history with its options. CI checks small files and some of etcd's."""
     cases = {}
     for entry in json.loads(MANIFEST.read_text()) if MANIFEST.exists() else ():
         violates_causal = entry.get("strongest_of_RC_RA_CC", "causal") != "causal"
@@ -112,11 +113,13 @@ def assert_explained_by_counterexamples(path: Path, how: HistoryFileOptions, fol
 @pytest.mark.slow
 @pytest.mark.skipif(not MANIFEST.exists(), reason=NO_PUBLIC_HISTORIES)
 @pytest.mark.parametrize(("path", "how"), public_cases())
-def test_a_public_history_is_explained_by_its_counterexample(path, how, tmp_path) -> None:
+def test_a_public_history_is_explained_by_its_counterexample(
+    path: str, how: HistoryFileOptions, tmp_path: Path
+) -> None:
     assert_explained_by_counterexamples(SHARED_HISTORIES / path, how, tmp_path)
 
 
-def ok(f, value):
+def ok(f: str, value: Any) -> tuple[str, Any, str]:
     return f, value, "ok"
 
 
