@@ -14,10 +14,10 @@ from harness.history.operations import Pair
 from harness.history.recorded import Recorded
 from harness.history.schema.exemptions import (
     ANOMALY,
-    LOST_WRITE,
     Excuse,
     Exemption,
     exempt,
+    exempt_lost_elements,
     with_exemptions,
 )
 from harness.history.schema.reasons import Reason
@@ -151,12 +151,12 @@ class SetAccounting:
             exemptions=exemptions,
         )
 
-    def _exemptions(self, ignored: int) -> tuple[Exemption, ...]:
+    def _exemptions(self, ignored: Counter[str]) -> tuple[Exemption, ...]:
         """Describe the ignored violations that the run's options keep out of this check."""
         if self._ignored_kinds == LOST_ELEMENT_TYPES:
-            return exempt(Excuse.OTHER_CHECK, "violated", ignored, LOST_WRITE)
+            return exempt_lost_elements(ignored[ELEMENT_LOST.kind], ignored.total())
         if self._ignored_kinds == UNACKNOWLEDGED_ELEMENT_TYPES:
-            return exempt(Excuse.WRITE_CONCERN, "violated", ignored, ANOMALY)
+            return exempt(Excuse.WRITE_CONCERN, "violated", ignored.total(), ANOMALY)
         return ()
 
     def _why_valid(self, acknowledged: int, reads: str) -> str:

@@ -14,10 +14,9 @@ from harness.checkers.verdict import UNKNOWN, Checker, Verdict
 from harness.history.operations import Op
 from harness.history.recorded import Recorded
 from harness.history.results import StrictResult
-from harness.history.schema.exemptions import LOST_WRITE, Excuse, exempt
+from harness.history.schema.exemptions import exempt_lost_elements
 from harness.history.schema.reasons import Reason
 from harness.history.values.keyed_values import elements_of, key_of, membership_of, number_of
-from harness.wording.sentences import format_count
 
 _Element = tuple[Hashable, int]  # with its key
 
@@ -39,11 +38,13 @@ class RetainedElementsOnly:
         if any(key not in final for key, _ in lost):
             why = "without a final read, it is unknown whether lost writes explain the anomalies"
             return Verdict(valid=UNKNOWN, why=why, reasons=(Reason.NO_FINAL_READS,), strict=strict)
+        adds = (p for p in recorded.at_the_only_primary if (p.invoke.f, p.type) == ("add", "ok"))
+        acknowledged = sum((key_of(p.invoke), number_of(p.invoke)) in lost for p in adds)
         return replace(
             verdict,
             judged=verdict.valid is True,  # the check `set` suffices if too little remains
-            why=f"{verdict.why}, apart from {format_count(len(lost), LOST_WRITE)}",
-            exemptions=exempt(Excuse.OTHER_CHECK, "violated", len(lost), LOST_WRITE),
+            why=f"{verdict.why}, apart from lost writes",
+            exemptions=exempt_lost_elements(acknowledged, len(lost)),
             strict=strict,
         )
 

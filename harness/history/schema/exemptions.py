@@ -136,6 +136,14 @@ def exempt(reason: Excuse, outcome: Outcome, count: int, unit: str) -> tuple[Exe
     return (Exemption(reason=reason.value, outcome=outcome, count=count, unit=unit),)
 
 
+def exempt_lost_elements(acknowledged: int, total: int) -> tuple[Exemption, ...]:
+    """Leave missing elements to the check `loss`. Only acknowledged ones count as lost writes."""
+    return (
+        *exempt(Excuse.OTHER_CHECK, "violated", acknowledged, LOST_WRITE),
+        *exempt(Excuse.OTHER_CHECK, "violated", total - acknowledged, ANOMALY),
+    )
+
+
 def exemption_clauses(exemptions: Iterable[Exemption]) -> list[str]:
     """Return clauses such as `not guaranteed after process exits: 12 lost writes`.
 

@@ -118,11 +118,6 @@ class AcknowledgedWritesChecker:
         why = f"no lost acknowledged write was found on {keys}"
         if "tolerated" in evidence or harmless:
             why = f"no write that had to be retained was lost on {keys}"
-        if undelivered:
-            why += (
-                f"; {format_count(undelivered, 'write was', 'writes were')} lost, but "
-                "the application had received no acknowledgement"
-            )
         return Verdict(valid=True, why=why + tolerated, evidence=evidence)
 
     def _excused_writes(self, account: WriteAccount) -> list[dict[str, Any]]:

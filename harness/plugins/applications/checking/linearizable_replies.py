@@ -64,7 +64,8 @@ class LinearizableReplies:
                     reason=expected and expected.reason(describe),
                     keys=counterexample_keys(op.keys),
                 )
-        lost = len(merge_duplicate_losses(analysis.found.lost, analysis.account))
+        losses = merge_duplicate_losses(analysis.found.lost, analysis.account)
+        lost = len(losses) - len(analysis.losses.undelivered)
         evidence: dict[str, Any] = {"operations": analysis.operations, "lost": lost}
         if analysis.tolerated_reads:
             evidence["reads_of_lost_writes"] = analysis.tolerated_reads
