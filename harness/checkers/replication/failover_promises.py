@@ -206,6 +206,7 @@ class FailoverPromises:
         planned = [each for each in self._changes.changes if loses_no_write(each, self._recorded)]
         lost = known_lost_writes(self._recorded, self._workload) if planned else None
         by_change: dict[int, list[Pair]] = {}
+        candidates: dict[int, dict[str, None]] = {}
         for pair in lost or ():
             written = Visit(pair.outcome.node or "", pair.invoke.time, pair.outcome.time)
             slots = slots_of(pair, self._recorded)
@@ -214,12 +215,16 @@ class FailoverPromises:
             causes = [each for each in planned if each in cause.events]
             if causes and len(causes) == len(cause.events) and not cause.has_second_primary:
                 by_change.setdefault(causes[0].earliest, []).append(pair)
+                candidates.setdefault(causes[0].earliest, {}).update(
+                    dict.fromkeys(map(str, causes))
+                )
         for change in planned if lost is not None else ():
             violation = None
             if writes := by_change.get(change.earliest):
                 node = writes[0].outcome.node or ""
+                named = " or ".join(candidates[change.earliest])
                 what = (
-                    f"{change} discarded {format_count(len(writes), 'write')} that {node} had "
+                    f"{named} discarded {format_count(len(writes), 'write')} that {node} had "
                     "acknowledged, although a planned failover loses none"
                 )
                 time = max(change.latest, writes[-1].outcome.time)
