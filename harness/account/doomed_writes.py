@@ -11,7 +11,7 @@ from typing import Final, NamedTuple
 from harness.account.faults import Faults
 from harness.account.intervals import Window, merged
 from harness.account.primaries import POLL_SKEW_NS, Failover, Primaries
-from harness.account.promotions import Promotions
+from harness.account.primary_changes import PrimaryChanges
 from harness.account.stops import Stop, stops_of
 from harness.history.columns import OPEN
 from harness.history.events import LagSeen
@@ -53,16 +53,15 @@ class DoomedWrites:
         self.is_complete = True
         if recorded.fenced:
             return
-        failovers, promotions = Primaries.of(recorded).failovers, Promotions.of(recorded)
-        for failover, promotion in zip(failovers, promotions.failovers(), strict=True):
+        for failover, promotion in PrimaryChanges.of(recorded).followed.items():
             until = None if _may_survive(recorded, failover) else _next_term(recorded, failover)
             if until is None or not (lags := _lags_of(recorded, failover.new)):
                 # Without replication offsets, the nodes may share storage or merge their writes.
                 self.is_complete = False
                 continue
-            since = _partitioned_since(recorded, failover, promotion.since)
-            if since is None or not any(lag for at, lag in lags if since <= at <= promotion.since):
-                since, self.is_complete = promotion.since, False
+            since = _partitioned_since(recorded, failover, promotion.time)
+            if since is None or not any(lag for at, lag in lags if since <= at <= promotion.time):
+                since, self.is_complete = promotion.time, False
             self.periods.append(DoomedPeriod(failover.old, since, until))
         for restart in _restarts_of_primaries(recorded):
             self.is_complete = False
@@ -114,13 +113,11 @@ def _next_term(recorded: Recorded, failover: Failover) -> int | None:
     if failover.old == failover.new:
         return None
     primaries = Primaries.of(recorded)
-    for later, promotion in zip(
-        primaries.failovers, Promotions.of(recorded).failovers(), strict=True
-    ):
+    for later, promotion in PrimaryChanges.of(recorded).followed.items():
         if later.new == failover.old and later.time > failover.time:
             demotions = (since for since, _ in primaries.reported(failover.old, "replica"))
             was_demoted = any(failover.time - POLL_SKEW_NS <= at <= later.time for at in demotions)
-            return promotion.after if was_demoted or not primaries.roles else None
+            return promotion.earliest if was_demoted or not primaries.roles else None
     return OPEN
 
 

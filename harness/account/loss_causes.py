@@ -11,11 +11,13 @@ from itertools import product
 from typing import NamedTuple
 
 from harness.account.epoch_tree import EpochTree
+from harness.account.faults import Faults
+from harness.account.intervals import merged
 from harness.account.migrations import Migration, migrations_between
 from harness.account.polled_lineage import Term, polled_lineage
 from harness.account.primaries import Primaries
 from harness.account.primary_changes import Change, PrimaryChanges
-from harness.account.promotions import Promotions
+from harness.account.promotions import TermStarts
 from harness.account.restarts import Restart, possible_restarts
 from harness.history.fault_timeline import FaultSpan
 from harness.history.recorded import Recorded
@@ -81,10 +83,12 @@ def cause_of_loss(write: MissingWrite, recorded: Recorded) -> Cause:
     moving = [m for m in earlier if write.written.sent <= m.until if m.fault.began <= write.gone_by]
     cause = None
     if tree is not None and not any(each.moves_nodes for each in moving):
-        lineage = _Lineage(tree, changes, Primaries.of(recorded))
+        lineage = _Lineage(tree, recorded)
         cause = lineage.follow(write, moving) if moving else lineage.cause_of(write)
     if cause is None:
         cause = Cause(_candidates(write, moving, recorded), migrations=[m.fault for m in moving])
+    elif disputed := _disputed_promotions(write, cause, changes):
+        cause = cause._replace(events=_in_order([*cause.events, *disputed]), is_measured=False)
     carrier = _migration_to_reader(write, earlier, changes)
     if carrier is None or carrier in moving:
         return cause
@@ -93,6 +97,23 @@ def cause_of_loss(write: MissingWrite, recorded: Recorded) -> Cause:
     # The events decide what a hunt excuses, so this migration must not add to them.
     is_measured = cause.is_measured and not cause.events
     return cause._replace(migrations=[carrier.fault, *cause.migrations], is_measured=is_measured)
+
+
+def _disputed_promotions(
+    write: MissingWrite, cause: Cause, changes: PrimaryChanges
+) -> list[Change]:
+    """Return the promotions that the lineage lacks, if it explains a loss without any failover."""
+    if cause.has_second_primary or any(isinstance(each, Change) for each in cause.events):
+        return []
+    holder = write.held.node
+    own = (c.latest for c in changes.changes if c.new == holder and c.earliest <= write.held.sent)
+    promoted_at = max(own, default=-1)
+    return [
+        each
+        for each in changes.disputed
+        if promoted_at < each.latest and each.earliest <= write.gone_by
+        if changes.may_share_data(holder, each.new, write.gone_by)
+    ]
 
 
 def _migration_to_reader(
@@ -125,11 +146,10 @@ def earlier_events(end: int, recorded: Recorded) -> Cause:
 class _Lineage:
     """Locates writes in the tree of terms, which it knows by their numbers."""
 
-    def __init__(
-        self, tree: EpochTree[Term], changes: PrimaryChanges, primaries: Primaries
-    ) -> None:
-        self._tree, self._terms, self._changes = tree, tree.epochs, changes
-        nodes = [terms[-1][1] for terms in primaries.terms.values() if terms]
+    def __init__(self, tree: EpochTree[Term], recorded: Recorded) -> None:
+        self._tree, self._terms = tree, tree.epochs
+        self._changes, self._faults = PrimaryChanges.of(recorded), Faults.of(recorded)
+        nodes = [terms[-1][1] for terms in Primaries.of(recorded).terms.values() if terms]
         latest = {term.node: number for number, term in enumerate(self._terms)}
         self._survivors = [latest[node] for node in nodes if node in latest]
 
@@ -258,9 +278,18 @@ class _Lineage:
                 high = inherited  # if this term has the write, that bounds its offset
             found.append(number)
             is_beyond = fork.offset is not None and high <= low
-            if is_beyond or term.began_empty or term.since < written.sent:
+            if is_beyond or term.began_empty or self._cannot_have_reached(written, term):
                 break
         return found
+
+    def _cannot_have_reached(self, written: Visit, term: Term) -> bool:
+        """Return whether a write was sent too late, or held back for too long, to be inherited."""
+        if term.since < written.sent:
+            return True
+        link = written.node, term.node
+        periods = [f.certain for f in self._faults if f.certain and link in f.blocked_links]
+        periods += self._faults.certainly_stopped(written.node)
+        return any(begin <= written.sent and term.since <= end for begin, end in merged(periods))
 
     def _displacing(self, root: int, origin: int, line: list[int]) -> int:
         """Return the term that displaced an abandoned branch, or else the `root` of that branch."""
@@ -314,7 +343,7 @@ def _restarts_of_primaries(
     since: int, until: int, recorded: Recorded, reader: str | None = None
 ) -> list[Restart]:
     """Return the restarts of an interval after which a node may have served as the primary."""
-    promotions, changes = Promotions.of(recorded), PrimaryChanges.of(recorded)
+    promotions, changes = TermStarts.of(recorded), PrimaryChanges.of(recorded)
     nodes = recorded.record.nodes if recorded.record else ()
     have_nodes_moved = any(each.moves_nodes for each in migrations_between(0, until, recorded))
 

@@ -1,8 +1,9 @@
 """Builds the tree of replication histories from the polled ids and the recorded restarts.
 
 A promoted replica reports the id that it followed, and the offset at which it stopped. A restarted
-primary reports a new id, and an offset only if it loaded a snapshot. No time constant is needed:
-every bound is the time of a poll or of a fault, in ns.
+primary reports a new id, and an offset only if it loaded a snapshot. A restart erases the
+evidence of a promotion that no poll has seen, which the clients' routes then supply. Every bound is
+the time of a poll, a route or a fault, in ns.
 """
 
 from collections.abc import Iterable, Iterator, Sequence
@@ -12,6 +13,7 @@ from msgspec.structs import replace
 
 from harness.account.epoch_tree import EpochTree, Fork
 from harness.account.faults import Faults
+from harness.account.primaries import POLL_SKEW_NS, Failover, Primaries
 from harness.account.restarts import Restart, possible_restarts
 from harness.history.columns import OPEN
 from harness.history.event_types.epochs import Epoch
@@ -53,7 +55,7 @@ def _derive(recorded: Recorded) -> EpochTree[Term] | None:
     # Two names may lead to one primary, or a server may keep its id when it is promoted.
     if not ids or not all(ids) or len(set(ids)) < len(ids):
         return None
-    builder = _Builder(possible_restarts(recorded), saves_nothing=_saves_nothing(recorded))
+    builder = _Builder(recorded)
     for reply in _parents_first(replies):
         builder.add(reply)
     builder.finish()
@@ -85,11 +87,12 @@ def _parents_first(replies: Iterable[ReplicationReply]) -> Iterator[ReplicationR
 class _Builder:
     """Adds the replies to a tree, in the order of their polls."""
 
-    def __init__(self, restarts: Sequence[Restart], *, saves_nothing: bool) -> None:
-        self._saves_nothing = saves_nothing
+    def __init__(self, recorded: Recorded) -> None:
+        self._saves_nothing = _saves_nothing(recorded)
+        self._switches, self._faults = Primaries.of(recorded).failovers, Faults.of(recorded)
         self._terms: list[Term] = []
         self.tree = EpochTree(self._terms)
-        self._restarts = restarts
+        self._restarts = possible_restarts(recorded)
         self._seen_restarts: set[tuple[int, str]] = set()  # by index and node
         self._numbers: dict[str, int] = {}  # by replication id
         self._replies: dict[str, list[ReplicationReply]] = {}  # by node
@@ -170,7 +173,13 @@ class _Builder:
         if own is not None and restarts and (not reply.parent or (was_primary and not has_synced)):
             # A snapshot may be older than the previous term, which the restart ends all the same.
             offset = reply.fork if followed == own and len(restarts) == 1 else None
-            for restart in restarts if was_primary else restarts[-1:]:
+            if not was_primary:
+                if (switch := self._switch_to(reply, restarts[-1])) is None:
+                    return self._add_restart(reply, restarts[-1], Fork(own, offset))
+                unseen = replace(reply, answered=min(switch.time, restarts[-1].stopped))
+                own = self._add(unseen, Fork(own, None), after=reply.previous)
+                restarts = [each for each in restarts if each.stopped >= unseen.answered]
+            for restart in restarts:
                 own = self._add_restart(reply, restart, Fork(own, offset))
             return own
         if followed is not None:
@@ -181,6 +190,19 @@ class _Builder:
         restarted_at = self._restarted_at.get(reply.node, -1)
         self._terms[number].has_known_parent = known is not None and known.answered < restarted_at
         return number
+
+    def _switch_to(self, reply: ReplicationReply, restart: Restart) -> Failover | None:
+        """Return the switch of clients that shows that a replica was promoted before a restart.
+
+        Sentinels announce their new primary late, so the switch may follow the restart.
+        """
+        for each in self._switches:
+            is_in_time = reply.previous < each.time <= reply.answered + POLL_SKEW_NS
+            if each.new == reply.node and is_in_time:
+                requests = self._faults.where(lambda fault: fault.promoted == reply.node)
+                is_later = any(restart.stopped < fault.began <= each.time for fault in requests)
+                return None if is_later else each
+        return None
 
     def _add_restart(self, reply: ReplicationReply, restart: Restart, fork: Fork) -> int:
         parent = self._terms[fork.parent]

@@ -1,6 +1,6 @@
 """Who was the primary: where clients were routed, and which roles the nodes reported.
 
-All times are in ns. `harness.account.promotions` combines both sources to date each promotion.
+All times are in ns. `harness.account.primary_changes` lists and dates the promotions.
 """
 
 from collections.abc import Hashable, Iterator, Sequence
@@ -47,7 +47,7 @@ class Role(NamedTuple):
 
 
 class Failover(NamedTuple):
-    """The replacement of a shard's primary by another server, at the time when it was seen.
+    """The switch of a shard's clients to another server. The promotion may be much earlier.
 
     `old` equals `new` if a name, such as a primary endpoint, moved to the new primary.
     """
@@ -67,7 +67,7 @@ class Primaries:
         roles: The roles of all nodes, in time order. Simulated nodes are not queried.
         terms: The successive primaries of each shard. A primary that returns continues its term.
             A server that clients reached under several names has the last of these names.
-        failovers: In time order. Every output counts this list. It excludes restarts, and
+        failovers: The switches of the clients, in time order. They exclude restarts, and
             promotions that were abandoned before the database routed clients to the node.
     """
 

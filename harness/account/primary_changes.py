@@ -1,4 +1,8 @@
-"""Lists the promotions of a run, each with the request that caused it. Times are in ns."""
+"""The one list of a run's promotions, which stories, timelines, causes and counts read.
+
+It merges the polled lineage (or else the reported roles), the requests, and the clients' routes.
+Times are in ns.
+"""
 
 import re
 from collections.abc import Collection, Iterator
@@ -9,7 +13,8 @@ from harness.account.epoch_tree import EpochTree
 from harness.account.faults import Faults
 from harness.account.migrations import migrations_between
 from harness.account.polled_lineage import Term, polled_lineage
-from harness.account.primaries import POLL_SKEW_NS, Primaries, Role
+from harness.account.primaries import POLL_SKEW_NS, Failover, Primaries, Role, Route
+from harness.history.columns import OPEN
 from harness.history.fault_timeline import FaultSpan
 from harness.history.recorded import Recorded
 
@@ -22,6 +27,7 @@ class Change(NamedTuple):
     Attributes:
         old, new: The primaries; None if unknown.
         request: The fault that asked for the promotion; None if the servers decided by themselves.
+        seen: When a poll, a route or a reply first showed the new primary; OPEN if none did.
     """
 
     old: str | None
@@ -29,6 +35,7 @@ class Change(NamedTuple):
     earliest: int
     latest: int
     request: FaultSpan | None = None
+    seen: int = OPEN
 
     @property
     def command(self) -> str:
@@ -38,7 +45,12 @@ class Change(NamedTuple):
 
     @property
     def time(self) -> int:
-        """The time by which outputs name the promotion: that of its request, or its discovery."""
+        """The time that outputs print: by when `new` was the primary, or else of the request."""
+        return min(self.seen, self.latest) if self.new else self.earliest
+
+    @property
+    def onset(self) -> int:
+        """When the harness requested the promotion, or else discovered it."""
         return self.earliest if self.request else self.latest
 
     def __str__(self) -> str:
@@ -48,32 +60,56 @@ class Change(NamedTuple):
         return f"the {kind}{old}{new} at {self.time / 1e9:.3f} s"
 
 
+# The promotions that polls show by number, and the number to which each switch of clients belongs.
+_Matched = tuple[dict[int, Change], dict[Failover, int]]
+
+
 class PrimaryChanges:
     """The promotions of a run, including those that clients never used.
 
     Attributes:
         changes: In time order.
         by_term: The promotion that began each term of the polled lineage, by the term's number.
+        followed: The promotion behind each switch of the clients, in the order of the switches.
+        disputed: The elections that only the routes show, although the run has a lineage.
     """
 
     def __init__(self, recorded: Recorded) -> None:
         self._recorded, self._faults = recorded, Faults.of(recorded)
         self._primaries = Primaries.of(recorded)
         tree = polled_lineage(recorded)
-        observed = dict(enumerate(self._without_ids())) if tree is None else _of_terms(tree)
+        if tree is None:
+            polled, followed = self._match_reported_roles()
+        else:
+            polled, followed = self._match_lineage(tree)
+        observed = dict(polled)
+        for number, switch in enumerate(self._primaries.failovers, 1):
+            routed = Change(switch.old, switch.new, switch.time - POLL_SKEW_NS, switch.time)
+            own = observed.setdefault(followed.setdefault(switch, -number), routed)
+            observed[followed[switch]] = own._replace(seen=min(own.seen, switch.time))
         requests = self._faults.where(lambda each: each.facts.moves_primary or each.promoted)
-        requested = [*map(_requested, requests)]
-        unmatched = list(requested)
-        for number, seen in observed.items():
-            if (request := next((r for r in unmatched if _is(r, seen)), None)) is not None:
+        unmatched = [*map(_requested, requests)]
+        for number, change in sorted(observed.items(), key=lambda each: each[1].latest):
+            if (request := next((r for r in unmatched if _is(r, change)), None)) is not None:
                 unmatched.remove(request)
-                observed[number] = seen if self._may_be_elected(seen, request) else request
-        self.by_term = {} if tree is None else observed
+                if not self._may_be_elected(change, request):
+                    observed[number] = request._replace(seen=max(request.earliest, change.time))
         self.changes = sorted([*observed.values(), *unmatched], key=lambda each: each.latest)
+        self.followed = {each: observed[followed[each]] for each in self._primaries.failovers}
+        self.by_term = {} if tree is None else {number: observed[number] for number in polled}
+        only_routed = (each for number, each in observed.items() if number not in polled)
+        self.disputed = [] if tree is None else [e for e in only_routed if e.request is None]
 
     @classmethod
     def of(cls, recorded: Recorded) -> PrimaryChanges:
         return recorded.derived(cls)
+
+    def promoted_at(self, route: Route) -> int:
+        """Return when a route's node was promoted; the start of the route if it was not."""
+        for switch, change in self.followed.items():
+            if (switch.shard, switch.time) == (route.shard, route.since) and route.node:
+                return change.time
+        return route.since
 
     def _may_be_elected(self, seen: Change, request: Change) -> bool:
         """Return whether an election may have promoted a node just before a request for that.
@@ -85,22 +121,46 @@ class PrimaryChanges:
         earlier = self._faults.possibly_active(seen.earliest)
         return any(seen.old in each.victims.union(*each.blocked_links) for each in earlier)
 
-    def _without_ids(self) -> list[Change]:
-        """Return the promotions that the routes and the reported roles show."""
-        found = [
-            Change(each.old, each.new, each.time - POLL_SKEW_NS, each.time)
-            for each in self._primaries.failovers
-        ]
-        for before, report in self._reported_promotions():
+    def _match_lineage(self, tree: EpochTree[Term]) -> _Matched:
+        polled = {number: self._dated_by_replies(c) for number, c in _of_terms(tree).items()}
+        followed: dict[Failover, int] = {}
+        for switch in self._primaries.failovers:
+            own = [
+                number
+                for number, each in polled.items()
+                if each.new == switch.new and each.earliest <= switch.time
+                if switch.time - POLL_SKEW_NS <= tree.epochs[number].overwritten_by
+            ]
+            if own and own[-1] not in followed.values():
+                followed[switch] = own[-1]
+        return polled, followed
+
+    def _dated_by_replies(self, change: Change) -> Change:
+        """A client may reach the new primary before the next poll does."""
+        ended = self._recorded.primary_table.between("ended", change.earliest, change.latest)
+        served = ended.succeeded().where(
+            lambda p: p.outcome.node == change.new and p.outcome.role != "replica"
+        )
+        return change._replace(seen=min([change.latest, *served.column("ended")]))
+
+    def _match_reported_roles(self) -> _Matched:
+        polled: dict[int, Change] = {}
+        followed: dict[Failover, int] = {}
+        for number, (before, report) in enumerate(self._reported_promotions()):
             # A silent node reports its role long after clients were sent to it.
             earliest, latest = before.since, report.since + POLL_SKEW_NS
-            own = (c for c in found if c.new == report.node and earliest <= c.latest <= latest)
-            seen = Change(None, report.node, report.since - POLL_SKEW_NS, report.since)
-            if (routed := next(own, None)) is None:
-                found.append(seen)
-            elif seen.earliest < routed.earliest:
-                found[found.index(routed)] = routed._replace(earliest=seen.earliest)
-        return sorted(found, key=lambda each: each.latest)
+            switches = (e for e in self._primaries.failovers if e.new == report.node)
+            switch = next((each for each in switches if earliest <= each.time <= latest), None)
+            if switch is None:
+                polled[number] = Change(
+                    None, report.node, report.since - POLL_SKEW_NS, report.since
+                )
+            elif switch not in followed:
+                seen, followed[switch] = min(report.since, switch.time), number
+                polled[number] = Change(
+                    switch.old, switch.new, seen - POLL_SKEW_NS, switch.time, seen=seen
+                )
+        return polled, followed
 
     def _reported_promotions(self) -> Iterator[tuple[Role, Role]]:
         """Yield a node's last report as a replica, with its first report as a primary."""

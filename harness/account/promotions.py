@@ -1,4 +1,7 @@
-"""Reconstructs when each node became primary, from a history's roles, routing and faults."""
+"""Bounds the terms of primaries for the checks, from a history's roles, routing and faults.
+
+Outputs take the promotions and their times from `harness.account.primary_changes`.
+"""
 
 from bisect import bisect_right
 from collections.abc import Container, Iterator
@@ -23,10 +26,10 @@ class _TermStart(NamedTuple):
     after: int
 
 
-class Promotions:
-    """The times at which nodes became primary.
+class TermStarts:
+    """The times at which nodes began a term as primary.
 
-    The restart of a primary counts as a promotion, because the node may have lost its data. A
+    The restart of a primary begins a term, because the node may have lost its data. A
     missed poll does not count, nor does a node that returns as a second primary.
     """
 
@@ -35,10 +38,9 @@ class Promotions:
         self._term_starts = sorted(_term_starts(recorded, ignored))
         found = None if recorded.record is None else recorded.record.found
         self._shards = [] if found is None else [set(shard.nodes) for shard in found.shards]
-        self._failovers = Primaries.of(recorded).failovers
 
     @classmethod
-    def of(cls, recorded: Recorded) -> Promotions:
+    def of(cls, recorded: Recorded) -> TermStarts:
         return recorded.derived(cls)
 
     def term_count_at(self, node: str, time: int) -> int:
@@ -58,18 +60,6 @@ class Promotions:
         for each in self._term_starts:
             if begin < each.since and each.after < end and (shard is None or each.node in shard):
                 yield each.since, each.node
-
-    def failovers(self) -> Iterator[_TermStart]:
-        """Yield the promotion behind each of `Primaries.failovers`, which may be seen later."""
-        previous: dict[str, int] = {}  # by shard: the time of its last failover
-        for shard, _, new, time in self._failovers:
-            earliest, latest = previous.get(shard, 0), time + PROMOTION_DETECTION_DELAY_NS
-            previous[shard] = time
-            yield min(
-                (e for e in self._term_starts if e.node == new and earliest < e.since <= latest),
-                key=lambda each: abs(each.since - time),
-                default=_TermStart(time, new, time - PROMOTION_DETECTION_DELAY_NS),
-            )
 
     def other_primary(self, node: str, time: int) -> tuple[int, str] | None:
         """Return (time seen, primary) if another node was the primary of a node's shard.

@@ -24,7 +24,12 @@ class Restart(NamedTuple):
 
     @property
     def time(self) -> int:
-        """The time by which outputs name the restart: the earliest at which the process stopped."""
+        """The time that outputs print."""
+        return self.returned
+
+    @property
+    def onset(self) -> int:
+        """The earliest time at which the old process ended."""
         return self.returned if self.fault.facts.has("kills-when-healed") else self.fault.began
 
     @property
@@ -46,7 +51,7 @@ def _derive(recorded: Recorded) -> list[Restart]:
     found: list[Restart] = []
     for restart in (each for fault in faults for each in _restarts_by(fault, recorded)):
         is_down = (
-            each.node == restart.node and each.stopped <= restart.time < each.returned
+            each.node == restart.node and each.stopped <= restart.onset < each.returned
             for each in found
         )
         at = next((index for index, each in enumerate(is_down) if each), None)

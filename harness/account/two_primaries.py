@@ -5,7 +5,7 @@ from collections.abc import Iterator, Mapping
 from harness.account.faults import Faults
 from harness.account.intervals import Window, complement, merged
 from harness.account.primaries import Primaries
-from harness.account.promotions import Promotions
+from harness.account.primary_changes import PrimaryChanges
 from harness.history.columns import OPEN
 from harness.history.recorded import Recorded
 from harness.history.table import OperationTable
@@ -32,14 +32,14 @@ def _in_shard(
     recorded: Recorded, shard: str, by_node: Mapping[str | None, OperationTable]
 ) -> Iterator[Window]:
     primaries = Primaries.of(recorded)
-    dated = zip(primaries.failovers, Promotions.of(recorded).failovers(), strict=True)
+    dated = PrimaryChanges.of(recorded).followed.items()
     own = [(failover, promotion) for failover, promotion in dated if failover.shard == shard]
     elsewhere = {n for name, terms in primaries.terms.items() if name != shard for _, n in terms}
     for at, (failover, promotion) in enumerate(own):
         if failover.new not in by_node:
             continue
-        until = own[at + 1][1].after if at + 1 < len(own) else OPEN
-        term = by_node[failover.new].between("ended", promotion.since, until)
+        until = own[at + 1][1].earliest if at + 1 < len(own) else OPEN
+        term = by_node[failover.new].between("ended", promotion.time, until)
         first, last = min(term.column("ended"), default=OPEN), term.latest("began", 0)
         replaced = {each.old for each, _ in own[: at + 1]} - elsewhere - {failover.new}
         for node in sorted(replaced & by_node.keys(), key=str):

@@ -5,7 +5,7 @@ from collections.abc import Sequence
 import msgspec
 
 from harness.account.faults import Faults
-from harness.account.promotions import Promotions
+from harness.account.promotions import TermStarts
 from harness.history.operations import Pair
 from harness.history.recorded import Recorded
 from harness.inputs.known_secrets import conceal
@@ -43,7 +43,7 @@ class TableBuilder:
 
     def __init__(self, recorded: Recorded) -> None:
         self._recorded = recorded
-        self._promotions = Promotions.of(recorded)
+        self._promotions = TermStarts.of(recorded)
 
     def rows(self, pairs: Sequence[tuple[Pair, str]]) -> list[Row]:
         """Return the rows of the described operations and of the faults during them, by time."""

@@ -10,7 +10,7 @@ from typing import Any, Final
 from msgspec.structs import replace
 
 from harness.account.faults import Faults
-from harness.account.promotions import Promotions
+from harness.account.promotions import TermStarts
 from harness.checkers.witness import Diagnosis
 from harness.history.operations import Pair
 from harness.history.recorded import Recorded
@@ -57,7 +57,7 @@ def _is_after_failover(first: Pair, wrong: Pair, recorded: Recorded) -> bool:
         return False
     if before == after and was_stopped(recorded, after, first.invoke.time, wrong.invoke.time):
         return True  # the node may have restarted before any client noticed that it was down
-    terms = Promotions.of(recorded).between(before, first.invoke.time, wrong.invoke.time)
+    terms = TermStarts.of(recorded).between(before, first.invoke.time, wrong.invoke.time)
     return any(node == after for _, node in terms)
 
 

@@ -10,7 +10,7 @@ from typing import Final
 from harness.account.faults import Faults
 from harness.account.loss_causes import Visit
 from harness.account.primary_changes import Change, PrimaryChanges
-from harness.account.promotions import PROMOTION_DETECTION_DELAY_NS, Promotions
+from harness.account.promotions import PROMOTION_DETECTION_DELAY_NS, TermStarts
 from harness.checkers.stale_or_lost import detail_values
 from harness.history.fault_timeline import FaultSpan
 from harness.history.faults import Tag
@@ -80,7 +80,7 @@ def is_within(change: Change, span: tuple[int, int], exposed_by: str | None) -> 
 
     The harness sees a promotion late, but a reply of the new primary shows that it was in time.
     """
-    is_in_time = change.time <= span[1] or (change.new is not None and change.new == exposed_by)
+    is_in_time = change.onset <= span[1] or (change.new is not None and change.new == exposed_by)
     return span[0] <= change.latest and change.earliest <= span[1] and is_in_time
 
 
@@ -107,7 +107,7 @@ def hit_only_bystanders(
 
 def _may_have_been_primary(recorded: Recorded, node: str, begin: int, end: int) -> bool:
     """Return False if other nodes were the primary of a node's shard throughout an interval."""
-    promotions = Promotions.of(recorded)
+    promotions = TermStarts.of(recorded)
     return promotions.other_primary(node, begin) is None or any(
         new == node for _, new in promotions.between(node, begin, end)
     )
@@ -121,7 +121,9 @@ def faults_behind(change: Change, recorded: Recorded) -> list[FaultSpan]:
     faults = Faults.of(recorded).effective().where(lambda each: not each.promoted)
     earliest = min(change.earliest, change.latest - PROMOTION_DETECTION_DELAY_NS)
     since = change.earliest if change.request else earliest
-    active = faults.where(lambda each: each.overlaps(since, change.time) and each != change.request)
+    active = faults.where(
+        lambda each: each.overlaps(since, change.onset) and each != change.request
+    )
     found = [each for each in active if hits(each, change.old) or hits(each, change.new)]
     if change.request is None and not any(hits(each, change.old) for each in found):
         promotions = PrimaryChanges.of(recorded).changes

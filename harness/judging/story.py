@@ -319,7 +319,7 @@ class _Teller:
     def _began(self, event: Event) -> int:
         if isinstance(event, Change):
             return self._promotion(event, Part.CONTEXT).earliest
-        return event.time
+        return event.onset
 
     def add(self, event: Event, part: Part, *, since: int) -> None:
         """Add a restart, or a promotion with the faults that led to it."""
@@ -436,7 +436,7 @@ class _Teller:
             if node_of(each) == change.new and each.type == "ok" and self._recorded.on_primary(each)
             if each.invoke.time >= earliest
         )
-        latest = change.latest if change.new or not change.request else change.request.injected
+        latest = change.time if change.new or not change.request else change.request.injected
         time = min([latest, *served])
         if change.request is None:
             earliest = max(earliest, self._disturbed_at(change, earliest, time))

@@ -9,7 +9,8 @@ from typing import Final
 import msgspec
 
 from harness.account.faults import Faults
-from harness.account.promotions import terms_of_primaries
+from harness.account.primaries import Primaries
+from harness.account.primary_changes import PrimaryChanges
 from harness.history.recorded import Recorded
 from harness.judging.violation_time import ViolationInterval
 from harness.report.downtime import down_intervals, subtract_intervals
@@ -87,12 +88,15 @@ def _make_segment(begin: int, until: int, end: int, description: str, label: str
 
 def _primary_rows(recorded: Recorded, end: int) -> Iterator[Line]:
     """Yield a line for the primaries of each shard."""
-    downtime = down_intervals(recorded)
+    downtime, promotions = down_intervals(recorded), PrimaryChanges.of(recorded)
     by_shard: dict[str, list[tuple[int, str | None]]] = {}
-    for since, shard, node in terms_of_primaries(recorded):
-        changes = by_shard.setdefault(shard, [])
-        if not changes or changes[-1][1] != node:
-            changes.append((since, node))
+    for route in Primaries.of(recorded).routes:
+        changes, since = by_shard.setdefault(route.shard, []), promotions.promoted_at(route)
+        # Clients may be without a primary, or return to the old primary, before they switch.
+        while changes[1:] and since < changes[-1][0]:
+            changes.pop()
+        if not changes or changes[-1][1] != route.node:
+            changes.append((since, route.node))
     for shard, changes in sorted(by_shard.items())[:MAX_ROWS]:
         ends = [*(since for since, _ in changes[1:]), end]
         segments = [

@@ -60,7 +60,7 @@ def cause(polls, **options):
     """Return the node and second of each event of a measured cause."""
     found = find_cause(polls, **options)
     names = [
-        f"{'promotion ' + e.new if hasattr(e, 'new') else 'restart ' + e.node} {e.time // 10**9}"
+        f"{'promotion ' + e.new if hasattr(e, 'new') else 'restart ' + e.node} {e.onset // 10**9}"
         for e in found.events
     ]
     return names if found.is_measured else None
@@ -267,7 +267,7 @@ TO_N2 = {"following": "n1", "fork": 4_000}
         a_replica_restarted_as_a_primary=(
             nodes().silence(11_000, "n2").new_id(12_100, "n2"),
             {"kills": [("n2", 11_000, 12_010)], "last": "n2"},
-            ["restart n2 11"],
+            None,  # the routes show a failover at 28 s, which the lineage lacks
         ),
         a_successor_that_no_poll_saw_as_a_replica=(
             nodes().silence(0, "n2").promote(12_000, "n2", following="n1", fork=9_000),
@@ -387,7 +387,7 @@ def test_a_replaced_primary_that_returns_and_prevails_is_a_second_primary():
 def test_a_replica_that_returns_as_a_second_primary_loses_its_own_writes():
     polls = nodes().silence(5_000, "n2").new_id(5_100, "n2").follow(13_000, "n2", "n1")
     cause = find_cause(polls, writer="n2", kills=[("n2", 5_000, 5_100)])
-    assert [str(each) for each in cause.events] == ["the restart of n2 at 5.000 s"]
+    assert [str(each) for each in cause.events] == ["the restart of n2 at 5.100 s"]
 
 
 def test_offsets_that_never_advance_rule_out_no_later_restart():
@@ -396,4 +396,4 @@ def test_offsets_that_never_advance_rule_out_no_later_restart():
     replies = [replace(each, offset=0) for each in polled.replies]
     polls = SimpleNamespace(event=lambda: replace(polled, replies=replies))
     cause = find_cause(polls, kills=[("n1", 12_000, 12_100), ("n1", 15_000, 15_100)])
-    assert [each.time // MS for each in cause.events] == [12_000, 15_000]
+    assert [each.onset // MS for each in cause.events] == [12_000, 15_000]

@@ -5,7 +5,7 @@ import random
 import pytest
 
 from harness.account.primaries import Primaries
-from harness.account.promotions import Promotions
+from harness.account.primary_changes import PrimaryChanges
 from harness.generators import seconds
 from harness.history import events
 from tests.support.exploration import seeds
@@ -29,5 +29,5 @@ def test_only_a_replacement_by_another_node_is_a_failover(seed):
         (99, events.RolesSeen(changes=[abandoned])),
     )
     assert Primaries.of(recorded).failovers == expected
-    drawn = [(each.node, each.since) for each in Promotions.of(recorded).failovers()]
+    drawn = [(each.new, each.time) for each in PrimaryChanges.of(recorded).followed.values()]
     assert drawn == [each[2:] for each in expected]

@@ -1,5 +1,7 @@
 """When a fault may have restarted a process, and whether it certainly did. Times are in ms."""
 
+import pytest
+
 from harness.account.restarts import possible_restarts
 from harness.history import History, Op
 from harness.history.events import FaultBegan, FaultEnded
@@ -88,10 +90,9 @@ def test_a_power_failure_outweighs_the_kill_that_it_overlaps():
     assert restart.fault.fault == "power"
 
 
-def test_a_restart_is_named_by_the_time_of_its_kill():
-    assert [str(each) for each in restarts([on_n1("cut-and-kill")])] == [
-        "the restart of n1 at 2.000 s"
-    ]
+@pytest.mark.parametrize("kind", ["kill", "power", "cut-and-kill"])
+def test_a_restart_is_named_by_the_time_at_which_the_process_returns(kind):
+    assert [str(each) for each in restarts([on_n1(kind)])] == ["the restart of n1 at 2.000 s"]
 
 
 def test_a_kill_whose_injection_never_ended_may_not_have_stopped_the_node():

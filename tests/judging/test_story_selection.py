@@ -212,7 +212,7 @@ def polled(nodes):
                 LAST_AT_N2,
             ],
             {},
-            ["15250 promotion"],
+            ["15000 promotion"],
         ),
         "a measured cause, although a second primary lacked the write earlier": (
             [
@@ -226,7 +226,7 @@ def polled(nodes):
                 read(20_000, [], served_by="n3"),
             ],
             {},
-            ["15250 promotion cause"],
+            ["15000 promotion cause"],
         ),
         "an election that may precede the loss": (
             [TO_N2, read(13_500, []), LAST_AT_N2],

@@ -37,7 +37,7 @@ def _onsets(violation: Violation, recorded: Recorded) -> list[int]:
     if found.write is not None and found.write.is_lost:
         # The final reads of a shorter run will show the loss just as well.
         written = found.write.written.answered
-        times += [max(written, each.time) for each in found.cause.events[:1]]
+        times += [max(written, each.onset) for each in found.cause.events[:1]]
     if not violation.operations and not times:
         # A failed recovery is only established at the end of the run.
         faults = [

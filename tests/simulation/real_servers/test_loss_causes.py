@@ -5,11 +5,13 @@ from pathlib import Path
 from typing import NamedTuple
 
 import pytest
+from msgspec.structs import replace
 
 from harness.campaigns.unexpected import unexpected_violations
 from harness.history.record import Plan, PlannedFault
 from harness.native._core import NANOS
 from harness.results import plan_run
+from harness.spec import Spec
 from tests.simulation.real_servers.binaries import REDIS_7, REDIS_8, binary_named
 from tests.simulation.real_servers.runs import effective_faults, fault, spec_for
 from tests.support.exploration import seeds, soak, soak_except
@@ -122,6 +124,16 @@ def test_oracle_and_product_find_the_scripted_cause(name: str, tmp_path: Path) -
     assert set(score.writes) == set(score.leading["all"]) == {Grade.RIGHT}, str(score)
 
 
+def emptied_by_a_restart(spec: Spec) -> tuple[Spec, Plan]:
+    """Restart a primary that saves nothing, after a harmless failover, so that all keys are lost.
+
+    Generated faults take turns, so a short run may end before the turn of its only lossy fault.
+    """
+    script = SCRIPTS["harmless-failover-then-restart"]
+    spec = replace(spec, nemesis="none", fault_parameters={}, options=script.options)
+    return spec, Plan(faults=tuple(script.faults))
+
+
 @pytest.mark.parametrize(
     ("kind", "workload", "lossy_seed"),
     [
@@ -136,9 +148,12 @@ def test_generated_runs_state_no_wrong_cause(
 ) -> None:
     """The shares of `Score.meets_goals` need hundreds of runs, so only the command checks them."""
     score, binary = Score(), str(binary_named(REDIS_7))
-    for seed in seeds(1, nightly=20):
-        spec = spec_of(kind, workload, lossy_seed + seed, binary)
-        if leading_loss(checked := run_with_samples(spec, plan_run(tmp_path, f"{kind}-{seed}"))):
+    for number, seed in enumerate(seeds(1, nightly=20)):
+        spec, plan = spec_of(kind, workload, lossy_seed + seed, binary), None
+        if kind == "redis" and number == 0:
+            spec, plan = emptied_by_a_restart(spec)
+        checked = run_with_samples(spec, plan_run(tmp_path, f"{kind}-{seed}"), plan)
+        if leading_loss(checked):
             score.add(checked)
     assert score.leading["all"][Grade.RIGHT], str(score)
     assert not score.leading["all"][Grade.WRONG], str(score)

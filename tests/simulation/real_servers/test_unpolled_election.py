@@ -6,7 +6,10 @@ import pytest
 
 from harness.account.faults import Faults
 from harness.account.primaries import Primaries
+from harness.account.primary_changes import PrimaryChanges
+from harness.campaigns.unexpected import unexpected_violations, unjudged_violations
 from harness.history.event_types.replication_polls import ReplicationPolled
+from harness.history.results import Design
 from tests.simulation.real_servers.binaries import REDIS_8, binary_named
 from tests.simulation.real_servers.runs import failed_checks, fault, run_on
 from tests.support.runs.real import DURABLE
@@ -21,7 +24,7 @@ ELECTION_BEFORE_RESTART = (
 )
 
 
-def test_a_write_is_lost_after_an_election_that_only_the_routes_show(tmp_path: Path) -> None:
+def test_an_election_that_only_the_routes_show_explains_the_loss(tmp_path: Path) -> None:
     checked = run_on(
         binary_named(REDIS_8),
         tmp_path,
@@ -45,3 +48,11 @@ def test_a_write_is_lost_after_an_election_that_only_the_routes_show(tmp_path: P
     assert not first_as_primary.parent, "the restart erases the id that n5 followed"
 
     assert "counter" in failed_checks(checked)
+    (promotion,) = PrimaryChanges.of(recorded).changes
+    assert (promotion.old, promotion.new) == ("n2", "n5")
+    assert promotion.time <= failover.time
+    cause = checked.results.cause
+    assert (cause.design, cause.events) == (Design.ALLOWED, [str(promotion)])
+    assert not unexpected_violations(checked)
+    # A duplicate sum names no missing write, so the restart remains a candidate for it.
+    assert not any(each.type.missing for each in unjudged_violations(checked))

@@ -10,7 +10,7 @@ import pytest
 from redis.exceptions import ResponseError
 
 from harness.account.primaries import Primaries
-from harness.account.promotions import Promotions
+from harness.account.promotions import TermStarts
 from harness.db import TargetOptions
 from harness.environments.external import ExternalEnvironment
 from harness.environments.protocol import EnvironmentOptions
@@ -216,5 +216,5 @@ def test_a_moved_name_is_a_promotion_and_an_alias_is_not():
         (20, events.Primaries(changes=changes, servers=["1", "2"])),
         (20, events.RolesSeen(changes=roles)),
     )
-    assert [*Promotions.of(recorded).between("n1", 0, seconds(20))] == [(seconds(10), "n1")]
+    assert [*TermStarts.of(recorded).between("n1", 0, seconds(20))] == [(seconds(10), "n1")]
     assert not [*Primaries.of(recorded).new_histories()]

@@ -15,8 +15,9 @@ from harness.account.faults import Faults
 from harness.account.loss_causes import MissingWrite, Visit, cause_of_loss
 from harness.account.migrations import slots_of
 from harness.account.polled_lineage import polled_lineage
-from harness.account.primaries import POLL_SKEW_NS, Primaries
-from harness.account.promotions import Promotions
+from harness.account.primaries import POLL_SKEW_NS
+from harness.account.primary_changes import PrimaryChanges
+from harness.account.promotions import TermStarts
 from harness.account.restarts import Restart
 from harness.checkers.durability.loss_groups import Effect, KeyGroup, Successor, Term
 from harness.history.operations import Pair
@@ -57,7 +58,7 @@ def losses_by_term(
         lost: The lost writes, without duplicates.
         describe: Formats the command of an operation.
     """
-    promotions = Promotions.of(recorded)
+    promotions = TermStarts.of(recorded)
     by_term: dict[tuple[str, int, Successor | None], list[LostWrite]] = {}
     for each in sorted(lost, key=_acknowledgement_time):
         node = each.write.pair.outcome.node or ""
@@ -92,24 +93,23 @@ def successor_of(lost: LostWrite, recorded: Recorded) -> Successor | None:
 
     Without a lineage, it is the primary that replaced the writer, possibly before the write.
     """
-    pair, promotions = lost.write.pair, Promotions.of(recorded)
+    pair, promotions = lost.write.pair, TermStarts.of(recorded)
     node, sent = pair.outcome.node or "", pair.invoke.time
-    found = promotions.other_primary(node, sent) or promotions.after(node, sent, lost.shown_at)
     if polled_lineage(recorded) is not None:
         events = cause_of_loss(_as_missing(lost, recorded), recorded).events
         if len(events) != 1:
             return None
         if isinstance(event := events[0], Restart):
             return Successor(event.node or "a node", event.returned / 1e9, has_restarted=True)
-        if not (found and found[1] == event.new and event.earliest <= found[0] <= event.latest):
-            found = (event.latest, event.new) if event.new else None
+        return Successor(event.new, event.time / 1e9) if event.new else None
+    found = promotions.other_primary(node, sent) or promotions.after(node, sent, lost.shown_at)
     if found is None:
         return None
-    has_moved = any(
-        each.old == each.new == found[1] and abs(each.time - found[0]) <= POLL_SKEW_NS
-        for each in Primaries.of(recorded).failovers
-    )
-    return Successor(found[1], found[0] / 1e9, has_moved)
+    (time, new), followed = found, PrimaryChanges.of(recorded).followed
+    for switch, change in followed.items():
+        if switch.new == new and abs(switch.time - time) <= POLL_SKEW_NS:
+            return Successor(new, change.time / 1e9, has_moved=switch.old == switch.new)
+    return Successor(new, time / 1e9)
 
 
 def _as_missing(lost: LostWrite, recorded: Recorded) -> MissingWrite:

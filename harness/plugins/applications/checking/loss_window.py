@@ -10,7 +10,7 @@ from typing import NamedTuple
 
 from harness.account.loss_windows import LossWindows
 from harness.account.primaries import Primaries
-from harness.account.promotions import PROMOTION_DETECTION_DELAY_NS, Promotions
+from harness.account.promotions import PROMOTION_DETECTION_DELAY_NS, TermStarts
 from harness.history.operations import Pair
 from harness.history.recorded import Recorded
 from harness.plugins.applications.checking.loss_effects import LostWrite
@@ -46,7 +46,7 @@ class Takeovers:
     def __init__(self, recorded: Recorded) -> None:
         self._recorded = recorded
         self._shards = Primaries.of(recorded).terms
-        self._promotions = Promotions.of(recorded)
+        self._promotions = TermStarts.of(recorded)
         self._epochs = next((each.what.epochs for each in recorded.events.of(TrafficSeen)), None)
         self._first_writes: dict[tuple[int, str], int] = {}
         self._accepted: dict[str, list[int]] = {}
