@@ -16,6 +16,7 @@ from tests.support.replicated_runs import (
     read,
     replicated_run,
     report_roles,
+    returning,
 )
 
 NOTHING, SOMETHING = Promise("data may be lost", binds=False), Promise("no data is lost")
@@ -56,6 +57,15 @@ def test_only_an_earlier_effective_fault_without_a_guarantee_excuses(guarantees,
     run = lossy_run(guarantees=guarantees)
     fail_sync(run, "n1", **fault)
     assert decided(run.judge()) == expected
+
+
+@pytest.mark.parametrize(("victim", "expected"), [("n3", (INVALID, "set")), ("n1", EXCUSED)])
+def test_findings_alone_show_that_the_victim_was_uninvolved(victim, expected):
+    """`linearizable` fails too in the other rows, and has counterexamples of another kind."""
+    run = lossy_run()
+    fail_sync(run, victim)
+    passes = returning(Verdict(valid=True, why=""))
+    assert decided(judge_with(run, {"linearizable": passes})) == expected
 
 
 def test_a_failed_injection_excuses_nothing():

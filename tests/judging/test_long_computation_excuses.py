@@ -12,7 +12,7 @@ from harness.history.schema.reasons import Reason
 from tests.support.health_runs import END_MS, HealthRun, primaries, stalled
 from tests.support.history_builders import MS
 from tests.support.judged_runs import ELEMENTS, INVALID, UNKNOWN, VALID
-from tests.support.replicated_runs import decided, judge_with, replicated_run, returning
+from tests.support.replicated_runs import change, decided, judge_with, replicated_run, returning
 
 
 def computation(at):
@@ -114,6 +114,9 @@ def test_a_failure_without_a_proof_needs_no_failover(computations, basis, code):
     results = judge_with(run_with(computations), checkers)
     assert decided(results) == (code, "mine")
     assert decided(results.with_gate(["gated"])) == (code, "gated")
+    for check in (results.claims["mine"], results.claims["gated"].as_required()):
+        assert check.why.endswith("too slow")
+        assert ("one computation" in check.why) is (code == UNKNOWN)
 
 
 @pytest.mark.parametrize(
@@ -133,3 +136,14 @@ def test_no_timeout_explains_a_malformed_reply():
     run = run_with([5000], [6000])
     run.operation(7000, "add", [0, 99], type="info", error=wrong_reply("SADD returned 7"))
     assert decided(run.judge()) == (INVALID, "replies")
+
+
+@pytest.mark.parametrize(("computations", "code"), [([], INVALID), ([5000], UNKNOWN)])
+def test_the_strict_result_of_a_requested_check_is_excused_too(computations, code):
+    run = run_with(computations)
+    change(run, "spec", consistency="linearizable")
+    strict = StrictResult(valid=False, why="too slow")
+    checker = returning(Verdict(valid=True, why="", strict=strict))
+    results = judge_with(run, {"linearizable": checker})
+    assert decided(results) == (code, "linearizable")
+    assert ("one computation" in results.claims["linearizable"].why) is (code == UNKNOWN)

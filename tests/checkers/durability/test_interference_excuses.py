@@ -110,6 +110,15 @@ def test_a_violation_that_only_a_gate_counts(events, code):
     assert results.claims["mine"].has_unguaranteed_violation == (code == INVALID)
 
 
+@pytest.mark.parametrize("is_strict", [False, True])
+def test_the_reason_begins_with_the_excuse(is_strict):
+    verdict = Verdict(valid=True, why="", strict=StrictResult.of(FAILED)) if is_strict else FAILED
+    check = judge_with(run_with([EVICTED]), {"mine": returning(verdict)}).claims["mine"]
+    excuse = "n1 evicted 1 key under maxmemory-policy allkeys-lru"
+    assert check.as_required().why.startswith(excuse)
+    assert check.as_required().why.endswith(FAILED.why)
+
+
 @pytest.mark.parametrize(("tolerates", "code"), [(False, UNKNOWN), (True, INVALID)])
 def test_a_check_that_tolerates_lost_data_is_not_excused(tolerates, code):
     checker = returning(FAILED, tolerates_data_loss=tolerates)
