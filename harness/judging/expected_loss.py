@@ -81,7 +81,7 @@ def expected_loss_warnings(results: Results, record: RunRecord, *, fenced: bool)
     # specified the acceptable loss.
     if spec.write_concern != "none" or spec.max_loss_s is not None:
         if not claims_model and _is_read_at_old_primary(worst, results):
-            yield _stale_read_warning(worst, record)
+            yield _stale_read_warning(worst, record, has_gate=bool(results.gate))
         return
     if rank != "lost":
         return
@@ -114,7 +114,7 @@ def _is_read_at_old_primary(violation: ViolationRecord, results: Results) -> boo
     )
 
 
-def _stale_read_warning(violation: ViolationRecord, record: RunRecord) -> str:
+def _stale_read_warning(violation: ViolationRecord, record: RunRecord, *, has_gate: bool) -> str:
     new, old = violation.nodes
     has_limit = record.spec.max_loss_s is not None
     why = (
@@ -122,7 +122,7 @@ def _stale_read_warning(violation: ViolationRecord, record: RunRecord) -> str:
         f"lease, as in Redis and Valkey; {'--max-loss' if has_limit else '--write-concern'} "
         "concerns only writes"
     )
-    if record.spec.workload != "set" or record.spec.gate:
+    if record.spec.workload != "set" or has_gate:
         return why
     return f"{why}: pass {'' if has_limit else '--max-loss 0s '}--gate loss to fail only on loss"
 

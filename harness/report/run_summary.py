@@ -45,9 +45,7 @@ def summarize(record: RunRecord, results: Results, folder: Path | None = None) -
     With the run's `folder`, the next step after a failure is to minimize it, unless its cause is
     known.
     """
-    from harness.judging.principal import under_gate  # too slow to import for `harness run --help`
-
-    results = under_gate(results, record.applied.gate)
+    results = results.with_gate(record.applied.gate)
     conclusion, step = conclude(results, record.applied), next_step(record, results)
     if folder is not None and conclusion.code == FAILED:
         for each in minimization_advice(record, results.gated_claims.get(conclusion.check)):

@@ -10,7 +10,6 @@ from typing import Final
 
 from harness import pipeline
 from harness.errors import HarnessError
-from harness.judging.principal import under_gate
 from harness.report.data import document
 from harness.report.page import render
 from harness.report.template import policy
@@ -71,7 +70,7 @@ def _regenerate(run: Run) -> str:
     try:
         checked = pipeline.load_checked_run(run)
         keys_of = checked.workload.keys_of
-        results = under_gate(checked.results, checked.record.applied.gate)
+        results = pipeline.explained_for(checked, checked.record.applied.gate)
         shown = document(checked.record, results, checked.recorded, keys_of, run.path)
         return render(shown, run.path)
     except (HarnessError, *pipeline.WORKLOAD_MISMATCH_ERRORS):

@@ -8,7 +8,7 @@ import io
 from collections import Counter
 from collections.abc import Mapping, Sequence
 from pathlib import Path
-from typing import Final
+from typing import Any, Final, TypedDict
 
 import msgspec
 
@@ -17,6 +17,7 @@ from harness.checkers.witness import strongest_satisfied_models, witness_size, w
 from harness.cli.output import screen
 from harness.cli.output.conclusion import conclusion_block, piped_lead, print_closing_line
 from harness.cli.output.screen import copyable_line, paragraph
+from harness.history.evidence import conforming
 from harness.history.results import Results
 from harness.history.schema.requirements import AppliedRule
 from harness.printing import COLOUR, Styled, echo, echo_data, escape_unprintable
@@ -27,6 +28,11 @@ from harness.wording.sentences import format_count
 NUMERIC_COLUMNS: Final = (2, 4)  # indices of the right-aligned table columns
 MAX_COLUMN_WIDTH: Final = 60  # A longer file name misaligns only its own row.
 COLUMNS: Final = ("file", "verdict", "operations", "holds", "witness", "why")
+
+
+class _ModelResult(TypedDict):
+    valid: Any
+    why: str
 
 
 class Row(msgspec.Struct, frozen=True, kw_only=True):
@@ -80,7 +86,7 @@ class Row(msgspec.Struct, frozen=True, kw_only=True):
         """The verdict and reason of each check, or of each model that was tried."""
         found: dict[str, tuple[Valid, str]] = {}
         for name, claim in self.results.claims.items():
-            models = claim.evidence.get("models")
+            models = conforming(claim.evidence, "models", dict[str, _ModelResult])
             found |= (
                 {name: (claim.valid, claim.why)}
                 if models is None
@@ -140,10 +146,10 @@ def print_single_result(row: Row) -> None:
 
 
 def _reason(row: Row) -> str:
-    """Return why a history has its verdict, or else the finding that has failed its gate."""
+    """Return why a history has its verdict, or else its headline under a gate or a baseline."""
     conclusion = row.conclusion
-    is_other_check = conclusion.code != PASSED and (row.results.gate or row.known)
-    return conclusion.headline if is_other_check else row.why
+    has_own_rule = row.results.gate or (row.known and conclusion.code != PASSED)
+    return conclusion.headline if has_own_rule else row.why
 
 
 def worst_row(rows: Sequence[Row]) -> Row:

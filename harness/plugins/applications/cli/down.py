@@ -10,7 +10,6 @@ from harness.cli.output.text import LiveLine
 from harness.cli.parameters import OUTPUT_GROUPS, Command
 from harness.errors import HarnessError
 from harness.inputs.unknown_names import UnknownName
-from harness.judging.principal import under_gate
 from harness.plugins.applications.background.launcher import stop_background_database
 from harness.plugins.applications.background.state_file import find_database
 from harness.plugins.applications.cli.background import NAME_OPTION
@@ -57,7 +56,13 @@ def command(name: str | None, gate: tuple[str, ...], outputs: Outputs) -> int:
         _print_bug("".join(getattr(e, "__notes__", ())))
         raise
     run = find_run(Path(state.run))
-    code = outputs.add(run_index, under_gate(run.read_results(), gate), run).code
+    if gate:
+        from harness import pipeline  # too slow to import for `harness down --help`
+
+        results = pipeline.explained_for(pipeline.load_checked_run(run), gate)
+    else:
+        results = run.read_results()
+    code = outputs.add(run_index, results, run).code
     _print_bug(state.traceback)
     return code
 
