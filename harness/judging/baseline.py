@@ -138,7 +138,6 @@ class BaselineOutcome:
     Attributes:
         code: The exit code.
         why: The reason for the verdict, ignoring known failures.
-        headline: The same reason as a short sentence.
         known: The baseline entry of each check that failed as expected.
         passed: The baseline entries whose checks all passed in this run.
         absent: The baseline entries that match no check of this run.
@@ -147,7 +146,6 @@ class BaselineOutcome:
 
     code: int
     why: str
-    headline: str
     known: Mapping[str, KnownFailure]
     passed: Sequence[KnownFailure] = ()
     absent: Sequence[KnownFailure] = ()
@@ -203,11 +201,9 @@ class Gate:
         known = {name: k for k, ids in matches for name in ids if claims[name].valid is False}
         clean = {n for n, claim in claims.items() if claim.valid is True and not claim.possible}
         cause = deciding_check(results, results.exit_codes(known))
-        why, headline = deciding_reason(results, cause, has_known_failures=bool(known))
         return BaselineOutcome(
             code=worst_code(results.exit_codes(known, allow_unknown=self.allow_unknown).values()),
-            why=why,
-            headline=headline,
+            why=deciding_reason(results, cause, has_known_failures=bool(known)),
             known=known,
             passed=[k for k, ids in matches if ids and clean.issuperset(ids)],
             absent=[k for k in entries if not k.claims(results.claims)],

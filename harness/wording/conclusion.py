@@ -211,19 +211,16 @@ def why_failure_is_allowed(results: Results) -> str:
     return "not named by --gate" if results.gate else "allowed without --application-must-pass"
 
 
-def deciding_reason(results: Results, cause: str, *, has_known_failures: bool) -> tuple[str, str]:
-    """Return the reason and the headline for the exit code that the check `cause` decided."""
-    why, headline = results.why, results.headline or results.why
+def deciding_reason(results: Results, cause: str, *, has_known_failures: bool) -> str:
+    """Return the reason for the exit code that the check `cause` decided."""
     if not cause:
-        return why, headline
+        return results.why
     check, application = results.deciding_checks[cause], results.application
     if has_known_failures or results.gate or results.error_code:
-        why, headline = f"{cause}: {check.why}", f"{cause}: {check.headline or check.why}"
-        if application is not None and not check.of_application:
-            headline += f". {application.headline}"
-    elif application is not None and check.of_application:
-        why = f"{application.label}: {application.why}"
-    return why, headline
+        return f"{cause}: {check.why}"
+    if application is not None and check.of_application:
+        return f"{application.label}: {application.why}"
+    return results.why
 
 
 def full_reason(results: Results) -> str:

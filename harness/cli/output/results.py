@@ -532,7 +532,7 @@ def _json_summary(
         "verdict": VERDICT_NAMES[results.valid],
         "principal": msgspec.to_builtins(results.principal),
         "outcome": summary.outcome,
-        "headline": outcome.headline,
+        "headline": summary.headline,
         "story": story_text(results.told_check(summary.check), folder.path),
         "untested": summary.untested,
         "next": summary.next and msgspec.to_builtins(summary.next),
