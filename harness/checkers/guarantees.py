@@ -10,12 +10,12 @@ import math
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from itertools import takewhile
 
-from msgspec import convert, structs
+from msgspec import structs
 
 from harness.account.faults import Faults
 from harness.account.primaries import Primaries
 from harness.checkers.fault_reach import spreads_at
-from harness.checkers.findings import Finding, violation_count
+from harness.checkers.findings import findings_of, violation_count
 from harness.checkers.replication.divergence import REPLICA_DIVERGED
 from harness.checkers.verdict import UNKNOWN, Checker, Verdict
 from harness.checkers.witness import witnesses
@@ -113,7 +113,7 @@ def _nodes_of_counterexamples(failed: Verdict, recorded: Recorded) -> Iterator[s
 
     for witness in witnesses(failed.evidence):
         yield nodes_at(witness.operations)
-    for finding in convert(failed.evidence.get("findings", ()), list[Finding]):
+    for finding in findings_of(failed):
         indices = [row.index for row in finding.rows if row.index is not None]
         if indices or finding.id == REPLICA_DIVERGED.id:
             yield nodes_at(indices) | {*finding.nodes}

@@ -9,11 +9,9 @@ tests/judging/test_headline_accuracy.py verifies each statement of a headline ag
 histories.
 """
 
-import contextlib
 import re
 from typing import Final, NamedTuple
 
-from msgspec import ValidationError
 from msgspec.structs import replace
 
 from harness.history.fault_table import facts_of
@@ -136,8 +134,7 @@ def _failure_headline(name: str, check: Verdict, results: Results, recorded: Rec
     """Return the headline that a failed check would have if it decided the verdict."""
     if not check.of_application:
         alone = replace(results, claims={name: replace(check, judged=True)})
-        with contextlib.suppress(ValidationError):  # a user's evidence may have any shape
-            return violation_headline(violations(alone, recorded)[0], recorded)
+        return violation_headline(violations(alone, recorded)[0], recorded)
     return _abbreviate(check.why)
 
 

@@ -12,6 +12,7 @@ import msgspec
 
 from harness.account.blocked_failovers import LOSS_WARNING
 from harness.checkers.coverage import AlwaysFailed, FaultCount
+from harness.checkers.findings import findings_of
 from harness.checkers.health.crashes import REFUSED_AFTER_ZEROS
 from harness.checkers.health.longest_outage import blocked_failover_of
 from harness.history.limit_durations import LimitDurations
@@ -429,7 +430,7 @@ def minimization_advice(record: RunRecord, failed: Verdict | None) -> Iterator[A
     """Yield the advice to minimize a run, if `harness shrink` can reduce its `failed` check."""
     if failed is None or failed.valid is not False or failed.of_application or record.minimized:
         return
-    is_reduced = any(each.get("reproduction") for each in failed.evidence.get("findings", ()))
+    is_reduced = any(each.reproduction for each in findings_of(failed))
     if record.environment.simulated or (record.spec.starts_local_servers and not is_reduced):
         text = "Minimize the run to the fewest faults, operations and clients that still fail."
         yield Advice(text=text, command="harness shrink FOLDER")

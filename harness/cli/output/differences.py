@@ -1,12 +1,13 @@
 """Lays out failed comparisons, with their values and scripts, for runs and hunts."""
 
 from collections.abc import Sequence
-from typing import Final
+from typing import Any, Final
 
 import msgspec
 
 from harness.cli.output import screen
 from harness.cli.output.screen import Line, labelled_rows
+from harness.history.evidence import conforming
 from harness.history.results import Verdict
 from harness.violations.harm import FailedComparison, harm_label, harm_order
 
@@ -42,8 +43,8 @@ def differences_of(check: Verdict) -> list[tuple[FailedComparison, list[str]]]:
             or FailedComparison(harm="wrong", title=each.get("sentence", "")),
             each.get("reproduction", []),
         )
-        for each in check.evidence.get("findings", ())
-        if isinstance(each, dict) and (each.get("difference") or each.get("reproduction"))
+        for each in conforming(check.evidence, "findings", list[dict[str, Any]]) or ()
+        if each.get("difference") or each.get("reproduction")
     ]
     return sorted(found, key=lambda each: harm_order(each[0].harm))
 
