@@ -69,7 +69,6 @@ def assert_valid_under_faults(run: harness.Run) -> None:
     effective = {kind for kind, faults in results.tested.faults.items() if faults.effective}
     assert effective == {"partition", "kill"}
     assert results.tested.nodes.answered == ["n1", "n2", "n3"]
-    assert not any("cannot check" in warning for warning in results.warnings)
     assert results.claims["copies"].valid is True
     assert results.claims["demoted"].why.startswith("this check does not apply: it needs the role")
     assert results.claims["recovers"].why.startswith("every node was ready")

@@ -13,7 +13,8 @@ class Suggestion(str):
     """A sentence that recommends target options, with those options attached as `options`.
 
     The placeholder `{options}` in the sentence is replaced with `--option` flags, and the steps
-    that apply the options safely are appended. The class extends `str` because the released
+    that apply the options safely are appended, unless the advice concerns only servers that the
+    harness has just created (`for_new_servers`). The class extends `str` because the released
     interface of targets returns plain sentences.
     """
 
@@ -21,11 +22,19 @@ class Suggestion(str):
 
     options: dict[str, str]
 
-    def __new__(cls, sentence: str, options: Mapping[str, object] | None = None) -> Self:
+    def __new__(
+        cls,
+        sentence: str,
+        options: Mapping[str, object] | None = None,
+        *,
+        for_new_servers: bool = False,
+    ) -> Self:
         values = {name: str(value) for name, value in (options or {}).items()}
         flags = " ".join(f"--option {name}={value}" for name, value in values.items())
-        text = with_safe_steps(sentence.replace("{options}", flags), values)
-        suggestion = super().__new__(cls, text)
+        text = sentence.replace("{options}", flags)
+        suggestion = super().__new__(
+            cls, text if for_new_servers else with_safe_steps(text, values)
+        )
         suggestion.options = values
         return suggestion
 

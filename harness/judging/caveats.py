@@ -1,6 +1,7 @@
 """Words the warnings and guarantees that put a run's verdict in context. None changes a verdict."""
 
 from collections.abc import Iterator, Mapping
+from typing import Final
 
 from msgspec.structs import replace
 
@@ -9,14 +10,12 @@ from harness.checkers.empty_shards import EmptyShardFaults
 from harness.checkers.health.available_time import low_availability_warning
 from harness.checkers.health.driver_errors import count_driver_errors
 from harness.checkers.health.performance import rate_warning
-from harness.checkers.health.recovery import examined_writes
 from harness.checkers.health.recovery_times import absent_nodes
 from harness.checkers.health.stalls import Stalls
 from harness.checkers.scope import barely_tested, unaffected_clocks
 from harness.checkers.verdict import Verdict
 from harness.checkers.written_steps import idle_steps
-from harness.history.event_types.observations import ServiceExamined
-from harness.history.events import ReplicasCompared, Settled
+from harness.history.events import ReplicasCompared
 from harness.history.faults import REPLIED
 from harness.history.operations import CRASHED
 from harness.history.record import Promise, RunRecord
@@ -29,21 +28,8 @@ from harness.wording.runs import wording_of
 from harness.wording.sentences import describe_fault_effect, format_count, join_with_and
 from harness.workloads.base import Scripted, Workload
 
-# What each optional inspection of a database, such as comparing its replicas, checks; see
-# `harness.db.Probes.unchecked`.
-PROBE_SUBJECTS = {
-    "compare_replicas": "replica divergence",
-    "await_writes": "writes after recovery",
-    "check_routes": "routing tables",
-    "watch_clocks": "clock error",
-}
-# The same subjects for a reader who knows nothing about probes.
-PROBE_QUESTIONS = {
-    "replica divergence": "whether all nodes end with the same data",
-    "writes after recovery": "whether writes succeed again after the last fault",
-    "routing tables": "whether the nodes' routing tables are correct",
-    "clock error": "whether the nodes' clocks agree",
-}
+# How `TargetInfo.missing` names the comparison of replicas among the uses of a command.
+REPLICA_COMPARISON: Final = "replica divergence"
 
 
 def scope_caveats(
@@ -52,6 +38,8 @@ def scope_caveats(
     recorded: Recorded,
     record: RunRecord,
     workload: Workload,
+    *,
+    has_proven_violation: bool,
 ) -> list[str]:
     """Return the warnings about what a run tested weakly or not at all."""
     driver_errors = count_driver_errors(recorded)
@@ -70,8 +58,8 @@ def scope_caveats(
         spec=record.spec,
     )
     # A workload that is a fixed script blocks its few clients on purpose, so low availability does
-    # not weaken its result.
-    if low_availability is not None and not isinstance(workload, Scripted):
+    # not weaken its result. Nothing weakens a proof.
+    if low_availability and not isinstance(workload, Scripted) and not has_proven_violation:
         caveats.append(low_availability)
     caveats += workload.notes()
     caveats += wording_of(record.spec).check_caveats(checked)
@@ -113,31 +101,10 @@ def _omissions(recorded: Recorded, record: RunRecord) -> list[str]:
     if not compared or any(each.error or not each.replicas for each in compared):
         return record.omissions
     missing = {
-        command: [use for use in uses if use != PROBE_SUBJECTS["compare_replicas"]]
+        command: [use for use in uses if use != REPLICA_COMPARISON]
         for command, uses in record.target.missing.items()
     }
     return replace(record, target=replace(record.target, missing=missing)).omissions
-
-
-def _missing_probes(recorded: Recorded, record: RunRecord) -> Iterator[str]:
-    """Yield a warning about what neither the target's probes nor the final examination checked."""
-    if record.asked is None:
-        return
-    checks = [PROBE_SUBJECTS.get(probe, probe) for probe in record.asked.unchecked]
-    explained = {what for each in record.target.missing.values() for what in each}
-    if "DEL" in record.target.missing and not record.faults:
-        explained.add(PROBE_SUBJECTS["await_writes"])  # there was nothing to recover from
-    # After a failure the examination is skipped, which says nothing about the database's class.
-    skipped = any(e.error for e in recorded.events.of(Settled)) or any(
-        e.what.problems for e in recorded.events.of(ServiceExamined)
-    )
-    if skipped or examined_writes(recorded):
-        explained.add(PROBE_SUBJECTS["await_writes"])
-    if skipped or recorded.events.of(ReplicasCompared) or len(record.nodes) == 1:
-        explained.add(PROBE_SUBJECTS["compare_replicas"])
-    if checks := [each for each in checks if each not in explained]:
-        questions = ", or ".join(PROBE_QUESTIONS.get(each, each) for each in checks)
-        yield f"for this database, the harness cannot check {questions}"
 
 
 def _excluded_nodes(recorded: Recorded) -> Iterator[str]:
@@ -166,7 +133,6 @@ def run_caveats(recorded: Recorded, record: RunRecord, bug_hits: int | None) -> 
     if record.deployment is not None:
         yield from record.deployment.warnings
     yield from record.environment.caveats
-    yield from _missing_probes(recorded, record)
     errors = recorded.table.errors(lambda error: CRASHED in error)
     if crashes := [error[error.index(CRASHED) :] for error in errors]:
         yield f"the outcome of {format_count(len(crashes), 'operation')} is unknown: {crashes[0]}"

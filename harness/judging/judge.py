@@ -122,6 +122,9 @@ def judge(
 
     # Word. No later step changes the database's verdict.
     bug_hits = next((event.what.hits for event in recorded.events.of(BugHit)), None)
+    is_proven = decision.valid is False and any(
+        decision.claims[name].basis == "proof" for name in decision.decisive
+    )
     results = Results(
         valid=decision.valid,
         why=_reason(decision, record),
@@ -132,7 +135,9 @@ def judge(
             *unobserved,
             *late_recovery_warnings(decision.claims, recorded),
             *describe_long_computations(recorded),
-            *scope_caveats(observed, scope, recorded, record, workload),
+            *scope_caveats(
+                observed, scope, recorded, record, workload, has_proven_violation=is_proven
+            ),
             *run_caveats(recorded, record, bug_hits),
         ],
         bug_hits=bug_hits,

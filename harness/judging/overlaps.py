@@ -17,6 +17,8 @@ def missed_overlaps(recorded: Recorded, record: RunRecord) -> Iterator[str]:
     """
     if record.spec.nemesis == ALL:  # the user asked for no particular combination
         return
+    if record.spec.is_background:  # the plan only records the faults that the user requested
+        return
     spans = {each.number: each for each in Faults.of(recorded).effective()}
     injected = [(each, spans[n]) for n, each in enumerate(record.plan) if n in spans]
     missed: dict[frozenset[str], tuple[FaultSpan, FaultSpan]] = {}

@@ -1,27 +1,18 @@
-"""Describes the restores, the stale primaries and the slot migrations that a run observed."""
+"""Describes the stale primaries and the slot migrations that a run observed."""
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 
-from harness.history.results import MigrationSummary, RestoreRecord, Scope
+from harness.history.results import MigrationSummary, Scope
 from harness.wording.sentences import format_count, format_ms
 
 
 def describe_observations(tested: Scope) -> Iterator[str]:
     """Yield a line for each kind of event that occurred."""
-    if tested.restores:
-        yield _describe_restores(tested.restores)
     if (seconds := tested.two_primaries_s) is not None:
         length = f"for at least {int(10 * seconds) / 10} s" if seconds >= 0.1 else "briefly"
         yield f"two primaries of one shard both served clients {length}"
     if tested.migrations is not None:
         yield _describe_migrations(tested.migrations)
-
-
-def _describe_restores(restores: Sequence[RestoreRecord]) -> str:
-    longest = max(restores, key=lambda each: each.replayed)
-    entries = f"{longest.replayed:,} {'entry' if longest.replayed == 1 else 'entries'}"
-    text = f"{longest.node} restored snapshot {longest.snapshot} and replayed {entries}"
-    return text if len(restores) == 1 else f"{text}, the most in {len(restores):,} such recoveries"
 
 
 def _describe_migrations(found: MigrationSummary) -> str:

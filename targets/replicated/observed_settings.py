@@ -125,7 +125,12 @@ class ObservedDatabase(OperatorFailover):
             return None
         origin = next(each.origin for each in self.settings_in_force() if each.name == "appendonly")
         who = "the harness starts the servers" if origin == SET_BY_HARNESS else "the servers run"
-        return Suggestion(f"{who} {why}; pass {{options}} to test durability", DURABLE_OPTIONS)
+        return Suggestion(
+            f"{who} {why}; pass {{options}} to test durability",
+            DURABLE_OPTIONS,
+            # A configuration file stands for a deployment, which holds data.
+            for_new_servers=not self.options.config,
+        )
 
     def remedies(self, faults: Collection[str]) -> list[str]:
         """Return advice on reducing data loss, including on power failure."""

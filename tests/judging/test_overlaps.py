@@ -1,10 +1,11 @@
 """A warning names the faults that were planned to overlap, but never did."""
 
-from unittest.mock import Mock
+from types import SimpleNamespace
 
 import pytest
 
 from harness.judging.overlaps import missed_overlaps
+from harness.spec import APPLICATION, Spec
 from tests.support.fault_histories import ScriptedFault, with_faults
 from tests.support.scripted_runs import fault
 
@@ -34,7 +35,14 @@ def cycle(began: int, **effect: int) -> list[ScriptedFault]:
 )
 def test_the_observed_end_decides(faults: list[ScriptedFault], is_missed: bool) -> None:
     plan = [fault(each.name, each.began / 1000, (each.healing or 0) / 1000) for each in faults]
-    warnings = list(missed_overlaps(with_faults(*faults), Mock(plan=plan)))
+    warnings = list(missed_overlaps(with_faults(*faults), SimpleNamespace(plan=plan, spec=Spec())))
     assert len(warnings) == is_missed
     assert all("rewrite was over before power began" in each for each in warnings)
     assert all("make rewrite last longer, or start power sooner" in each for each in warnings)
+
+
+def test_requested_faults_were_not_planned_to_overlap() -> None:
+    faults = cycle(10, ended_after_ms=100)
+    plan = [fault(each.name, each.began / 1000, each.healing / 1000) for each in faults]
+    record = SimpleNamespace(plan=plan, spec=Spec(workload=APPLICATION))
+    assert list(missed_overlaps(with_faults(*faults), record)) == []

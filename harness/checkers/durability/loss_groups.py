@@ -14,7 +14,6 @@ from harness.wording.sentences import format_count
 Change = Literal["reverted", "ttl-reverted", "group-reverted", "pending-again"]
 Effect = Literal["missing", "came-back"] | Change
 
-MAX_GROUPS_IN_LINE: Final = 4
 MAX_PATTERN_CHARS: Final = 48
 _TTL_UNITS: Final = ("days", 86_400), ("h", 3600), ("min", 60)
 _EFFECT_PHRASES: Final = {  # (singular, plural)
@@ -134,13 +133,6 @@ class Term(msgspec.Struct, kw_only=True):
         if self.next is None:
             return ""
         return Successor(*self.next, self.has_moved, self.has_restarted).clause(self.node)
-
-    def __str__(self) -> str:
-        faults = " and ".join(dict.fromkeys(name for name, *_ in self.faults))
-        during = f", {self.during} {faults}" if faults else ""
-        effects = describe_groups(self.alike, MAX_GROUPS_IN_LINE, self.others)
-        writes = format_count(self.writes, "write")
-        return f"{effects}: {writes} {self.acknowledged}{during}{self.then}"
 
 
 def describe_groups(groups: Sequence[KeyGroup], max_groups: int, others: int = 0) -> str:

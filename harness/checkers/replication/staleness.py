@@ -226,10 +226,7 @@ class Staleness:
         stale = [read for read in reads if read.missed]
         why = f"{len(stale):,} of {len(reads):,} replica reads were stale"
         if stale:
-            worst = max(stale, key=lambda read: (read.lag_ms, read.versions))
-            why += f"; {lag_clause(worst.lag_ms)}"
-            if worst.lag_ms:
-                why += f" ({format_count(worst.versions, 'write')}, on {worst.node})"
+            why += f"; {lag_clause(max(read.lag_ms for read in stale))}"
         clauses = [why, backwards_clause(evidence), *describe_missed_writes(evidence)]
         return Verdict(
             valid=True, judged=False, evidence=evidence, why="; ".join(filter(None, clauses))

@@ -38,6 +38,8 @@ from harness.wording.runs import wording_of
 from harness.wording.sentences import format_count, join_with_and
 
 OUTAGE: Final = "availability"  # the type of violation that exceeds --max-unavailable
+# Another check reports this evidence, or there was nothing to check.
+_NOT_EXCUSES: Final = (Excuse.OTHER_CHECK, Excuse.NO_FAILOVER_REQUIRED)
 
 
 def finding_rows(
@@ -223,7 +225,7 @@ def _describe_excuses(name: str, check: Verdict) -> str:
     clauses = exemption_clauses(
         each
         for each in check.exemptions
-        if each.reason != Excuse.OTHER_CHECK  # the other check reports these
+        if each.reason not in _NOT_EXCUSES
         and (each.is_violation or (check.judged and each.outcome == "unchecked"))
     )
     return f"{name}: {'; '.join(clauses)}" if clauses else ""

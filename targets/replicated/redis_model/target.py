@@ -139,6 +139,7 @@ class RedisModel(ObservedDatabase):
             "the harness starts the servers without persistence (appendonly no): nothing is saved "
             "to disk, so a killed node restarts empty; pass {options} to test durability",
             {"appendonly": "yes", "appendfsync": "always"},
+            for_new_servers=True,
         )
 
     def configured_settings(self) -> Sequence[Setting]:

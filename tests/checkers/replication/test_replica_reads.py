@@ -287,7 +287,7 @@ def test_reads_that_go_backwards_are_reported_apart_from_lag() -> None:
     (result,) = summarize({"staleness": ""}, {"staleness": verdict})
     lag = "worst lag behind retained writes at least 2 ms"
     assert result.text == f"75% stale; {lag}; {backwards}; no missed write was lost"
-    assert f"{lag} (1 write, on n2)" in verdict.why
+    assert lag in verdict.why
 
 
 @pytest.mark.parametrize("end_ms", [1000, 60_000])

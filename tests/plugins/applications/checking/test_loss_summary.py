@@ -2,6 +2,7 @@
 
 import pytest
 
+from harness.checkers.durability.loss_groups import describe_groups
 from harness.history.events import (
     FaultBegan,
     FaultEnded,
@@ -20,6 +21,7 @@ from harness.plugins.applications.checking.loss_summary import (
 )
 from harness.plugins.applications.checking.operations import AppOperation, by_database
 from harness.plugins.applications.models.recorded import RecordedCommands
+from harness.wording.sentences import format_count
 from tests.support.polled_nodes import PolledNodes
 from tests.support.replicated_runs import NODES, recorded_on_shards
 from tests.support.short_runs import event, fault, primaries
@@ -39,6 +41,14 @@ SECOND_NS = 1_000_000_000
         ("session:0zy34WZJfTx9yw9YZuYZ_OwLwOzpLI", "session:*"),
     ],
 )
+def describe(term) -> str:
+    """Join the parts of a term that the report's table shows."""
+    faults = " and ".join(dict.fromkeys(name for name, *_ in term.faults))
+    during = f", {term.during} {faults}" if faults else ""
+    effects = describe_groups(term.alike, len(term.alike), term.others)
+    return f"{effects}: {format_count(term.writes, 'write')} {term.acknowledged}{during}{term.then}"
+
+
 def test_key_name_patterns_replace_parts_with_digits_by_a_wildcard(key: str, name: str) -> None:
     assert key_name_pattern(key) == name
 
@@ -100,7 +110,7 @@ def test_lost_writes_are_reported_with_the_next_primary_and_the_fault() -> None:
             (acknowledged_write(6.5, "n2", "order:3"), last),
         ),
     )
-    assert [str(each) for each in found] == [
+    assert [describe(each) for each in found] == [
         "2 order:* keys lost writes, the key stock lost a write: 4 writes acknowledged by n1 from "
         "3.000 s to 5.000 s, during partition; n2 was promoted at 4.000 s",
         "the key order:3 lost a write: 1 write acknowledged by n2 at 6.500 s, during kill; "
@@ -121,7 +131,7 @@ def test_a_promotion_that_retained_the_writes_is_not_blamed_for_a_later_restart(
     ]
     lost = as_lost_writes((acknowledged_write(2, "n1", "a"), acknowledged_write(20, "n3", "a")))
     (term,) = losses_by_term(recorded_on_shards(steps), lost)
-    assert str(term).endswith("at 2.000 s, during kill; n3 restarted at 9.100 s")
+    assert describe(term).endswith("at 2.000 s, during kill; n3 restarted at 9.100 s")
 
 
 def test_the_writes_of_a_stale_primary_are_blamed_on_the_fault_that_replaced_it() -> None:
@@ -134,7 +144,7 @@ def test_the_writes_of_a_stale_primary_are_blamed_on_the_fault_that_replaced_it(
     (term,) = losses_by_term(
         run, as_lost_writes((acknowledged_write(8, "n1", "a"), acknowledged_write(20, "n2", "a")))
     )
-    assert str(term).endswith("at 8.000 s, after partition; n2 was promoted at 4.000 s")
+    assert describe(term).endswith("at 8.000 s, after partition; n2 was promoted at 4.000 s")
 
 
 def test_a_primary_that_restarted_empty_is_its_own_successor() -> None:
@@ -144,7 +154,7 @@ def test_a_primary_that_restarted_empty_is_its_own_successor() -> None:
     (term,) = losses_by_term(
         run, as_lost_writes((acknowledged_write(3, "n1", "a"), acknowledged_write(20, "n2", "a")))
     )
-    assert str(term).endswith("; n1 was primary again at 5.000 s")
+    assert describe(term).endswith("; n1 was primary again at 5.000 s")
     (term,) = losses_by_term(
         run, as_lost_writes((acknowledged_write(3, "n1", "a"), acknowledged_write(4.9, "n1", "a")))
     )
