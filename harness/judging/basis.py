@@ -4,6 +4,7 @@ from typing import get_args
 
 from msgspec.structs import replace
 
+from harness.checkers.findings import findings_of
 from harness.checkers.verdict import Checker, Verdict
 from harness.verdicts import Basis
 from harness.violations import TYPES
@@ -20,13 +21,11 @@ def with_basis(check_id: str, checker: Checker, verdict: Verdict) -> Verdict:
         return replace(verdict, basis=verdict.basis or "heuristic") if verdict.possible else verdict
     definition = definition_of(checker, check_id)
     default = verdict.basis or (definition.basis if definition else None)
-    stored = verdict.evidence.get("findings")
-    # A user's evidence may have any shape.
-    if not (stored and isinstance(stored, list) and all(isinstance(f, dict) for f in stored)):
+    if not findings_of(verdict):
         return replace(verdict, basis=default)
     findings = [
         {**each, "basis": each.get("basis") or _basis_of_type(each.get("id", "")) or default}
-        for each in stored
+        for each in verdict.evidence["findings"]
     ]
     strongest = next((b for b in get_args(Basis) if any(f["basis"] == b for f in findings)), None)
     return replace(verdict, basis=strongest, evidence={**verdict.evidence, "findings": findings})

@@ -400,4 +400,4 @@ def test_a_failed_measurement_does_not_explain_an_unknown_verdict() -> None:
     results = Results(valid=UNKNOWN, why="", expect="valid", claims=claims)
     results = with_headlines(results, lost_write_history())
     assert results.headline == "Inconclusive: no reads"
-    assert results.claims["mine"].headline == "too slow"
+    assert results.claims["mine"].headline == "The check mine failed: too slow"

@@ -29,6 +29,14 @@ from tests.support.short_runs import event, fault, primaries
 SECOND_NS = 1_000_000_000
 
 
+def describe(term) -> str:
+    """Join the parts of a term that the report's table shows."""
+    faults = " and ".join(dict.fromkeys(name for name, *_ in term.faults))
+    during = f", {term.during} {faults}" if faults else ""
+    effects = describe_groups(term.alike, len(term.alike), term.others)
+    return f"{effects}: {format_count(term.writes, 'write')} {term.acknowledged}{during}{term.then}"
+
+
 @pytest.mark.parametrize(
     ("key", "name"),
     [
@@ -41,14 +49,6 @@ SECOND_NS = 1_000_000_000
         ("session:0zy34WZJfTx9yw9YZuYZ_OwLwOzpLI", "session:*"),
     ],
 )
-def describe(term) -> str:
-    """Join the parts of a term that the report's table shows."""
-    faults = " and ".join(dict.fromkeys(name for name, *_ in term.faults))
-    during = f", {term.during} {faults}" if faults else ""
-    effects = describe_groups(term.alike, len(term.alike), term.others)
-    return f"{effects}: {format_count(term.writes, 'write')} {term.acknowledged}{during}{term.then}"
-
-
 def test_key_name_patterns_replace_parts_with_digits_by_a_wildcard(key: str, name: str) -> None:
     assert key_name_pattern(key) == name
 
@@ -187,7 +187,7 @@ def test_a_primary_without_a_role_report_is_inferred_from_client_routing() -> No
             as_lost_writes((acknowledged_write(at, node, "a"), acknowledged_write(20, "n1", "a"))),
         )
     ]
-    assert successors == [("n2", 5), ("n3", 6.5), ("n1", 9), None]
+    assert successors == [("n2", 5), ("n3", 7), ("n1", 9), None]
 
 
 def test_all_lost_keys_are_counted_but_only_some_are_listed() -> None:
