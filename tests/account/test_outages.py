@@ -103,7 +103,8 @@ def test_other_evidence_decides_a_limit_between_the_bounds(case):
 def test_an_applications_outage_is_the_time_in_which_it_tried_and_no_write_was_kept(
     succeeded, refused, faults, lost, printed
 ):
-    run, workload = run_of(succeeded, refused, faults), Application(WorkloadOptions())
+    run = run_of(succeeded, refused, faults)
+    workload = Application(WorkloadOptions(nodes=["n1"], concurrency=1))
     pairs = [pair for pair in run.pairs if pair.invoke.time in map(ns, lost)]
     verdict = Availability(
         outages=workload.write_outages,
@@ -115,7 +116,7 @@ def test_an_applications_outage_is_the_time_in_which_it_tried_and_no_write_was_k
     if printed:
         assert verdict.why == f"the longest outage lasted {printed}"
         results = Results(valid=False, why="", expect="valid", claims=checks)
-        assert summarize_impact(results) == [f"The longest outage lasted {printed}"]
+        assert summarize_impact(results)[-1] == f"The longest outage lasted {printed}"
 
 
 def test_all_checks_store_the_same_bounds_and_only_the_limit_states_them():

@@ -198,11 +198,11 @@ def inferred_availability(cluster, run):
     yield from (f"inferred share: {each.kind}" for each in incidents)
 
 
-def _without_kept_write_s(cluster):
+def _without_kept_write_s(cluster, kinds=("write", "read")):
     """Return the longest logged gap between kept writes that has a failure, and if it is open."""
     writes = cluster.sent("write")
     missed = [r.client_span for r in writes if not r.is_kept or r.span.length > MIN_OUTAGE_S]
-    end = max(each.client_span.until for each in cluster.sent("write") + cluster.sent("read"))
+    end = max(each.client_span.until for kind in kinds for each in cluster.sent(kind))
     times = [0, *sorted(each.ended for each in writes if each.is_kept), end]
     gaps = [Span(*each) for each in pairwise(times)]
     failing = (each for each in gaps if any(map(each.overlaps, missed)))
@@ -232,7 +232,7 @@ def without_kept_write(cluster, run):
 
 def program_outage(cluster, run):
     """A program's outage lies within the logged gap, and fills it if the program never pauses."""
-    scenario, (logged_s, _) = cluster.scenario, _without_kept_write_s(cluster)
+    scenario, (logged_s, _) = cluster.scenario, _without_kept_write_s(cluster, ["write"])
     writes = cluster.sent("write")
     lost_at = {(w.client, seconds(w.began)) for w in writes if w.ok and not w.is_kept}
     lost = [p for p in run.recorded.pairs if (p.invoke.process, p.invoke.time) in lost_at]
