@@ -117,7 +117,7 @@ def _next_term(recorded: Recorded, failover: Failover) -> int | None:
         if later.new == failover.old and later.time > failover.time:
             demotions = (since for since, _ in primaries.reported(failover.old, "replica"))
             was_demoted = any(failover.time - POLL_SKEW_NS <= at <= later.time for at in demotions)
-            return promotion.earliest if was_demoted or not primaries.roles else None
+            return promotion.probably_after if was_demoted or not primaries.roles else None
     return OPEN
 
 

@@ -14,6 +14,7 @@ from harness.account.faults import Faults
 from harness.account.migrations import migrations_between
 from harness.account.polled_lineage import Term, polled_lineage
 from harness.account.primaries import POLL_SKEW_NS, Failover, Primaries, Role, Route
+from harness.account.promotions import PROMOTION_DETECTION_DELAY_NS
 from harness.history.columns import OPEN
 from harness.history.fault_timeline import FaultSpan
 from harness.history.recorded import Recorded
@@ -47,6 +48,11 @@ class Change(NamedTuple):
     def time(self) -> int:
         """The time that outputs print: by when `new` was the primary, or else of the request."""
         return min(self.seen, self.latest) if self.new else self.earliest
+
+    @property
+    def probably_after(self) -> int:
+        """A lower bound for measurements, which unlike `earliest` assumes punctual polls."""
+        return max(self.earliest, self.time - PROMOTION_DETECTION_DELAY_NS)
 
     @property
     def onset(self) -> int:
@@ -86,7 +92,7 @@ class PrimaryChanges:
         for number, switch in enumerate(self._primaries.failovers, 1):
             routed = Change(switch.old, switch.new, switch.time - POLL_SKEW_NS, switch.time)
             own = observed.setdefault(followed.setdefault(switch, -number), routed)
-            observed[followed[switch]] = own._replace(seen=min(own.seen, switch.time))
+            observed[followed[switch]] = own._replace(seen=min(own.seen, self._first_shown(switch)))
         requests = self._faults.where(lambda each: each.facts.moves_primary or each.promoted)
         unmatched = [*map(_requested, requests)]
         for number, change in sorted(observed.items(), key=lambda each: each[1].latest):
@@ -142,6 +148,18 @@ class PrimaryChanges:
             lambda p: p.outcome.node == change.new and p.outcome.role != "replica"
         )
         return change._replace(seen=min([change.latest, *served.column("ended")]))
+
+    def _first_shown(self, switch: Failover) -> int:
+        """Return when a node first replied as a primary, which may precede the clients' switch."""
+        own = self._recorded.table.between("ended", high=switch.time).succeeded()
+        own = own.where(lambda p: p.outcome.node == switch.new)
+        as_replica = own.where(lambda p: p.outcome.role == "replica").latest("ended", 0)
+        if any(as_replica <= r.since < switch.time for r in self._primaries.routes_to(switch.new)):
+            return switch.time  # the replies may belong to the node's earlier term
+        as_primary = own.between("ended", as_replica).where(
+            lambda p: p.outcome.role == "primary" or self._recorded.on_primary(p)
+        )
+        return min([switch.time, *as_primary.column("ended")])
 
     def _match_reported_roles(self) -> _Matched:
         polled: dict[int, Change] = {}

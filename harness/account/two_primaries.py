@@ -38,7 +38,7 @@ def _in_shard(
     for at, (failover, promotion) in enumerate(own):
         if failover.new not in by_node:
             continue
-        until = own[at + 1][1].earliest if at + 1 < len(own) else OPEN
+        until = own[at + 1][1].probably_after if at + 1 < len(own) else OPEN
         term = by_node[failover.new].between("ended", promotion.time, until)
         first, last = min(term.column("ended"), default=OPEN), term.latest("began", 0)
         replaced = {each.old for each, _ in own[: at + 1]} - elsewhere - {failover.new}

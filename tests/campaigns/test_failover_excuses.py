@@ -1009,3 +1009,13 @@ def test_the_rules_of_failovers_need_no_record():
     evaluations = FailoverPromises(recorded, checked.workload).evaluate()
     assert {each.violation.rule for each in evaluations if each.violation} == {"planned-failover"}
     assert _is_fair_to("n3", Change("n1", "n2", 0, 0), Faults([], 0), recorded)
+
+
+@pytest.mark.parametrize(("at", "is_named"), [(3_000, False), (11_000, True)])
+def test_another_shards_failover_is_a_candidate_only_once_the_slot_moves(at, is_named):
+    story = Story(shards=CLUSTER).fault("move-slots", 9_000, 14_000)
+    story.promote(at, "FAILOVER", old="n4", new="n5", shard="s1")
+    story.promote(13_000, "FAILOVER")
+    why = story.check().results.claims["global-invariants"].why
+    assert "from n1 to n2 at 13.000 s discarded 1 write" in why
+    assert ("from n4 to n5" in why) is is_named

@@ -10,7 +10,7 @@ from typing import Final, NamedTuple
 
 from harness.account.attempts import DescribesWrites, change_test, write_test
 from harness.account.faults import Faults
-from harness.account.loss_causes import MissingWrite, Visit, cause_of_loss
+from harness.account.loss_causes import Cause, MissingWrite, Visit, cause_of_loss
 from harness.account.lost_writes import known_lost_writes
 from harness.account.migrations import slots_of
 from harness.account.primaries import Primaries
@@ -19,7 +19,7 @@ from harness.history.event_types.global_invariants import GlobalViolation
 from harness.history.fault_timeline import FaultSpan
 from harness.history.operations import Pair
 from harness.history.recorded import Recorded
-from harness.wording.sentences import format_count
+from harness.wording.sentences import format_count, join_with_and
 
 PLANNED_FAILOVER: Final = "planned-failover"
 ISOLATED_PRIMARY: Final = "isolated-primary"
@@ -206,7 +206,7 @@ class FailoverPromises:
         planned = [each for each in self._changes.changes if loses_no_write(each, self._recorded)]
         lost = known_lost_writes(self._recorded, self._workload) if planned else None
         by_change: dict[int, list[Pair]] = {}
-        candidates: dict[int, dict[str, None]] = {}
+        candidates: dict[int, set[int]] = {}  # indices in `planned`
         for pair in lost or ():
             written = Visit(pair.outcome.node or "", pair.invoke.time, pair.outcome.time)
             slots = slots_of(pair, self._recorded)
@@ -214,17 +214,17 @@ class FailoverPromises:
             cause = cause_of_loss(write, self._recorded)
             causes = [each for each in planned if each in cause.events]
             if causes and len(causes) == len(cause.events) and not cause.has_second_primary:
+                causes = [e for e in causes if self._may_have_met(e, written, cause)] or causes
                 by_change.setdefault(causes[0].earliest, []).append(pair)
-                candidates.setdefault(causes[0].earliest, {}).update(
-                    dict.fromkeys(map(str, causes))
-                )
+                candidates.setdefault(causes[0].earliest, set()).update(map(planned.index, causes))
         for change in planned if lost is not None else ():
             violation = None
             if writes := by_change.get(change.earliest):
                 node = writes[0].outcome.node or ""
-                named = " or ".join(candidates[change.earliest])
+                named = " or ".join(str(planned[at]) for at in sorted(candidates[change.earliest]))
+                nodes = join_with_and(sorted({each.outcome.node or "" for each in writes}))
                 what = (
-                    f"{named} discarded {format_count(len(writes), 'write')} that {node} had "
+                    f"{named} discarded {format_count(len(writes), 'write')} that {nodes} had "
                     "acknowledged, although a planned failover loses none"
                 )
                 time = max(change.latest, writes[-1].outcome.time)
@@ -232,6 +232,15 @@ class FailoverPromises:
                     rule=PLANNED_FAILOVER, process=node, time=time, what=what
                 )
             yield Evaluation(PLANNED_FAILOVER, violation)
+
+    def _may_have_met(self, change: Change, written: Visit, cause: Cause) -> bool:
+        """Return False for a planned failover that was over before a write could reach its shard.
+
+        Unlike an election, it leaves no stale primary that could receive the write later.
+        """
+        since = min([written.sent, *(each.began for each in cause.migrations)])
+        is_related = self._changes.may_share_data(written.node, change.new, change.latest)
+        return change.old == written.node or (is_related and since <= change.latest)
 
     def _isolated_primary(self, partition: FaultSpan, node: str) -> Iterator[Evaluation]:
         if partition.certain is None or (found := self._bound(partition, node)) is None:

@@ -629,3 +629,15 @@ def test_a_state_that_requires_the_loss_of_a_confirmed_write_is_invalid(tmp_path
             violations += 1
             assert False in validity(run.check(**WAIT)), (seed, replicated, lost)
     assert violations > 12
+
+
+def test_only_acknowledged_writes_are_counted_as_lost(run):
+    run.send("SET order:1 paid")
+    run.send("SET order:2 paid", OTHER_OLD, delivered=False)
+    run.tape.close(OTHER_OLD)
+    run.promote()
+    run.send("GET order:1", NEW)
+    verdicts = run.check()
+    assert verdicts["kept-writes"].why.startswith("1 acknowledged write")
+    assert "apart from 1 lost write" in verdicts["linearizable"].why
+    assert [each.count for each in verdicts["linearizable"].exemptions] == [1]

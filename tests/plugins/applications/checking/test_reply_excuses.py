@@ -28,7 +28,7 @@ def test_a_lost_write_is_left_to_kept_writes(later, how, gated):
     results = run.judge()
     assert_exit_code(results, "linearizable", VALID, gated=gated)
     if later[0] == "GET k":
-        assert set_aside(results, "linearizable") == {"other-check": 1}
+        assert set_aside(results, "linearizable") == ({} if how else {"other-check": 1})
 
 
 @table(
