@@ -75,7 +75,7 @@ def test_only_failures_during_the_outage_explain_it(at_s, is_explained):
     evidence[FIELD] = {"at_s": at_s, "seconds": 1.7, "error": "READONLY", "monitors_reason": None}
     checks = {"availability": Verdict(valid=True, why="", evidence=evidence)}
     (result,) = longest_outage_results(checks)
-    assert result.text == "3.0 s in s2" + '; the most common error was "READONLY"' * is_explained
+    assert result.text == "3.0 s in s2" + '; most common error: "READONLY"' * is_explained
 
 
 def test_a_timeout_beside_an_obstacle_still_blocks():

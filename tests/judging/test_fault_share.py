@@ -14,12 +14,12 @@ from tests.support.timelines import timeline
     ("faults", "suffix"),
     [
         ([], ""),
-        ([("pause", 1, 4)], "; faults were active for 30% of the run"),
+        ([("pause", 1, 4)], "; faults filled 30%"),
         (
             [("pause", 1, 4), ("slow", 3, 6), ("kill", 8, 9)],
-            "; faults were active for 60% of the run",
+            "; faults filled 60%",
         ),
-        ([("pause", 1, 1.02)], "; faults were active for under 1% of the run"),
+        ([("pause", 1, 1.02)], "; faults filled under 1%"),
     ],
 )
 def test_overlapping_faults_count_once(faults: list[tuple[str, float, float]], suffix: str) -> None:

@@ -190,10 +190,10 @@ def describe_shares(evidence: Mapping[str, Any]) -> str:
 
 
 def fault_share_suffix(evidence: Mapping[str, Any]) -> str:
-    """Return a suffix such as `; faults were active for 69% of the run`; "" without faults."""
+    """Return a suffix such as `; faults filled 69%`, for shares of time; "" without faults."""
     if (share := evidence.get("fault_share")) is None:
         return ""
-    return f"; faults were active for {format_whole_percent(share)} of the run"
+    return f"; faults filled {format_whole_percent(share)}"
 
 
 def low_availability_warning(

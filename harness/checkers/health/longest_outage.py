@@ -151,7 +151,7 @@ def _explanations(evidence: Mapping[str, Any]) -> Iterator[str]:
         return
     if error := failures["error"]:
         # The first sentence of a server's message names the error, and the rest is advice.
-        yield f'the most common error was "{error.partition(". ")[0]}"'
+        yield f'most common error: "{error.partition(". ")[0]}"'
     if failures.get(BLOCKED):
         yield str(msgspec.convert(failures[BLOCKED], BlockedFailover))
     elif BLOCKED not in failures and (reason := failures["monitors_reason"]):
