@@ -92,7 +92,8 @@ class PrimaryChanges:
         for number, switch in enumerate(self._primaries.failovers, 1):
             routed = Change(switch.old, switch.new, switch.time - POLL_SKEW_NS, switch.time)
             own = observed.setdefault(followed.setdefault(switch, -number), routed)
-            observed[followed[switch]] = own._replace(seen=min(own.seen, self._first_shown(switch)))
+            shown = self._first_shown(switch, own.earliest)
+            observed[followed[switch]] = own._replace(seen=min(own.seen, shown))
         requests = self._faults.where(lambda each: each.facts.moves_primary or each.promoted)
         unmatched = [*map(_requested, requests)]
         for number, change in sorted(observed.items(), key=lambda each: each[1].latest):
@@ -149,14 +150,14 @@ class PrimaryChanges:
         )
         return change._replace(seen=min([change.latest, *served.column("ended")]))
 
-    def _first_shown(self, switch: Failover) -> int:
+    def _first_shown(self, switch: Failover, earliest: int) -> int:
         """Return when a node first replied as a primary, which may precede the clients' switch."""
         own = self._recorded.table.between("ended", high=switch.time).succeeded()
         own = own.where(lambda p: p.outcome.node == switch.new)
         as_replica = own.where(lambda p: p.outcome.role == "replica").latest("ended", 0)
         if any(as_replica <= r.since < switch.time for r in self._primaries.routes_to(switch.new)):
             return switch.time  # the replies may belong to the node's earlier term
-        as_primary = own.between("ended", as_replica).where(
+        as_primary = own.between("ended", max(as_replica, earliest)).where(
             lambda p: p.outcome.role == "primary" or self._recorded.on_primary(p)
         )
         return min([switch.time, *as_primary.column("ended")])

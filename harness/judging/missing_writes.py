@@ -48,7 +48,7 @@ class ViolationCause(NamedTuple):
         (event,) = events
         if not isinstance(event, Change) or event.old != write.written.node or not event.new:
             return None
-        return event if event.latest < write.written.sent else None
+        return event if event.time < write.written.sent else None
 
 
 def cause_of(violation: Violation, recorded: Recorded) -> ViolationCause:

@@ -41,11 +41,11 @@ def role_of(pair: Pair, recorded: Recorded) -> str:
     # A read that a client sent to a chosen node says nothing about that node's role.
     if pair.invoke.node is not None and PRIMARY not in (*reported, pair.outcome.role):
         return ""
-    since = max((each.latest for each in promotions), default=-1)
+    since = max((each.time for each in promotions), default=-1)
     successors = (
         each
         for each in changes.changes
-        if since < each.latest < sent and each.new not in (node, None)
+        if since < each.time < sent and each.new not in (node, None)
         if changes.may_share_data(node, each.new, sent) and _has_replaced(each, node, primaries)
     )
     if next(successors, None) is None:

@@ -164,7 +164,7 @@ def _how_it_lost(event: StoryEvent, story: Story) -> str:
         if write.is_lost:
             return f"this failover was abandoned after {writer} had accepted the write"
         return f"{change.old or 'the old primary'} kept serving reads"
-    if change.latest < write.written.sent:
+    if change.time < write.written.sent:
         return f"{writer} kept accepting writes"
     if writer == change.old and event.earliest < write.written.answered:
         return f"{writer} accepted the write around this failover, and {change.new} lacked it"

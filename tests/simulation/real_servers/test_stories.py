@@ -189,16 +189,27 @@ def test_a_kill_is_told_with_all_its_steps(nemesis, told, tmp_path):
     assert [label_of(each) for each in story.events if each.fault] == told
 
 
-def test_a_write_during_a_planned_failover_has_no_order(tmp_path):
-    add = operation(0.6, 0, "add", [0, 7])
+def steps_of_a_write_in_a_sentinel_failover(at_s, tmp_path):
+    """A poll shows the promotion at about 0.5 s, and clients switch after 1 s."""
+    add = operation(at_s, 0, "add", [0, 7])
     options = {"target": "sentinel", "workload": "set", "seed": 1, "time_limit_s": 1.5}
     run = simulate(tmp_path, fault("failover", 0.1, 1.0), operations=[add], **options).run
     checked = pipeline.judge(run)
     assert_true_story(checked)
-    request, write, promotion, _ = checked.results.claims["set"].transcript
+    return checked.results.claims["set"].transcript
+
+
+def test_a_write_between_a_promotion_and_the_switch_reaches_the_old_primary(tmp_path):
+    _, promotion, write, _ = steps_of_a_write_in_a_sentinel_failover(0.6, tmp_path)
+    assert "n1 kept accepting writes" in promotion
+    assert "n1 (old primary)  SADD" in write
+
+
+def test_a_write_during_a_planned_failover_has_no_order(tmp_path):
+    request, write, promotion, _ = steps_of_a_write_in_a_sentinel_failover(0.45, tmp_path)
     assert request.endswith("0.100 s  a failover was requested with SENTINEL FAILOVER")
     assert "SADD" in write
-    assert "possibly before the operation of 0.600 s" in promotion
+    assert "possibly before the operation of 0.450 s" in promotion
     assert "around this failover" in promotion
 
 
