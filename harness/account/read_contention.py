@@ -38,13 +38,12 @@ class ReadContention(NamedTuple):
             table = table.between("call", high=recorded.final_index)
         table = table.sorted_by("call")
         overlap = _core.subtract(_written_until(table, reads, keys_of), table.column("call"))
+        forms = plain_forms(table.where(lambda p: p.invoke.f in reads))
 
         def reads_with_overlap(low: int, high: int) -> OperationTable:
             positions = _core.rows_between(overlap, _core.row_numbers(len(table)), low, high)
             selected = OperationTable(table.source, _core.take(table.rows, positions))
-            selected = selected.where(lambda p: p.invoke.f in reads)
-            forms = plain_forms(selected)
-            return selected.where(lambda p: p.invoke.how in forms)
+            return selected.where(lambda p: p.invoke.f in reads and p.invoke.how in forms)
 
         return cls(reads_with_overlap(1, OPEN), reads_with_overlap(-OPEN, 0))
 
