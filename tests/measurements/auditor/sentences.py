@@ -185,7 +185,8 @@ NOT_AUDITED = (
     r"\(exit code \d+\)|Redis [\d.]+|key \d+|write of \d+|for example, .*? was",
     r"^ +program .*?: ",  # the application's command
     r"waited [\d.]+ s after the database was back",  # the manual does not define that moment
-    r"^ +measured +replica-prefixes: .*",  # a counterexample, which has its own recheck
+    r"^ +measured +(?:replica-prefixes|seen-then-gone): .*",  # counterexamples
+    r"two primaries of one shard .*",  # the manual does not define the ends of that time
     r"the failover of \w+ was delayed: .*",  # the servers' own reports
     r"\d+ checks passed|\d+ others?",  # the product's list of checks
 )

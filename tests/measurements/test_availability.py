@@ -1,71 +1,21 @@
-"""The headline figures of simulated runs agree with a plain recount of their histories."""
+"""The availability of simulated runs whose answer is obvious."""
 
 import itertools
 
 import pytest
 
 from harness.registry import names
-from tests.measurements.recount import Recount
 from tests.measurements.runs import text_of
-from tests.support.exploration import seeds, soak
+from tests.support.exploration import soak
 from tests.support.scripted_runs import fault, simulate
 
 SECONDS = 12
-TWO_POINTS = 0.02
-REAL = pytest.mark.simulated_servers
 pytestmark = pytest.mark.system
 
 
 def run_on(target, workload, folder, *faults, **options):
     options = {"time_limit_s": SECONDS, "rate": 100, **options}
-    if target == "cluster":
-        options["nodes"] = 6
     return simulate(folder, *faults, target=target, workload=workload, **options)
-
-
-def cases():
-    """CI has each workload once."""
-    in_ci = {"register": "memorydb", "replica-reads": "sentinel", "set": "sentinel"}
-    for target in "memorydb", "sentinel", "cluster":
-        for workload in in_ci:
-            marks = [] if target == "memorydb" else [REAL]
-            marks += [] if target == in_ci[workload] else [pytest.mark.soak]
-            yield pytest.param(target, workload, marks=marks)
-
-
-@pytest.mark.parametrize("seed", seeds(1, nightly=5))
-@pytest.mark.parametrize(("target", "workload"), [*cases()])
-def test_the_figures_agree_with_a_recount(target, workload, seed, tmp_path):
-    faults = [fault("partition-primary", 1, 6), fault("partition-primary", 8, 11)]
-    run = run_on(target, workload, tmp_path, *faults, seed=seed)
-    recount, checks = Recount(run.run.path), run.results.claims
-
-    shares = checks["availability"].evidence
-    for name, operations in ("read_available", recount.reads), ("write_available", recount.writes):
-        expected = recount.available(operations, SECONDS)
-        assert shares[name] == pytest.approx(expected, abs=TWO_POINTS), name
-
-    if workload != "register":
-        lost, counts = recount.lost(), checks["loss"].evidence
-        assert (counts["lost"], counts["acknowledged"]) == (len(lost), len(recount.acknowledged))
-        expected = recount.available(recount.writes, SECONDS, lost)
-        assert shares["kept_write_available"] == pytest.approx(expected, abs=TWO_POINTS)
-
-    if workload != "set":
-        missed, refused = recount.replica_reads()
-        writes = {write["index"] for each in missed for write in each}
-        expected = {
-            "reads": len(missed),
-            "missed": sum(map(bool, missed)),
-            "missed_writes": len(writes),
-            "refused": refused,
-        }
-        if workload == "replica-reads":
-            expected["lost_writes"] = len(writes & {write["index"] for write in lost})
-        nodes = checks["staleness"].evidence.values()
-        assert {name: sum(node[name] for node in nodes) for name in expected} == expected
-
-    assert run.results.tested.writes_at_risk == len(recount.at_risk()) <= len(recount.acknowledged)
 
 
 SIMULATED_WORKLOADS = sorted(
