@@ -67,6 +67,8 @@ def test_a_late_gate_prints_what_a_stored_gate_prints(name, samples, tmp_path, m
     for gate in gates_to_try(checked.results):
         monkeypatch.chdir(tmp_path / "late")
         late = run_command(["check", "run", "--gate", gate]), capsys.readouterr()
+        run_command(["check", "run", "--gate", gate, "--json"])
+        late_headline = json.loads(capsys.readouterr().out)["headline"]
         assert Path("run/results.json").read_bytes() == results_file
 
         monkeypatch.chdir(tmp_path / "stored")
@@ -79,7 +81,7 @@ def test_a_late_gate_prints_what_a_stored_gate_prints(name, samples, tmp_path, m
 
         # `harness check` has another layout than `harness run`, but the same headline and story.
         code, output = late[0], " ".join(late[1].out.split())
-        assert code == document["exit_code"]
+        assert (code, late_headline) == (document["exit_code"], document["headline"])
         for line in (document["headline"], *document["story"]):
             assert " ".join(line.split()) in output, gate
         assert " ".join(document["headline"].split()) in " ".join(text.split())

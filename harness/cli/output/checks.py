@@ -269,6 +269,7 @@ def print_json(row: Row) -> None:
         "file": row.file,
         "verdict": row.verdict,
         "outcome": row.conclusion.outcome,
+        "headline": row.conclusion.headline,
         "why": row.why,
         "exit_code": row.exit_code,
         "requirements": msgspec.to_builtins(row.results.requirements),
