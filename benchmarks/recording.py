@@ -19,6 +19,7 @@ from harness.db import Database, TargetOptions
 from harness.environments.local import LocalEnvironment
 from harness.environments.protocol import EnvironmentOptions
 from harness.plugins.applications.faults.proxy_commands import send_command_table
+from harness.plugins.applications.proxy.gateway import admit_applications
 from harness.registry import load
 
 # The allowed recording overhead in CPU microseconds per request, by pipeline depth.
@@ -72,7 +73,7 @@ async def main() -> None:
     with tempfile.TemporaryDirectory() as folder:
         env = LocalEnvironment(EnvironmentOptions(nodes=1, run_dir=Path(folder)))
         target: Database = load("harness.targets", "redis")(env, TargetOptions())
-        env.admit(Path(folder) / "traffic.bin")
+        admit_applications(env, Path(folder) / "traffic.bin")
         try:
             await env.open()
             await target.start()
