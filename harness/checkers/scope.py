@@ -16,7 +16,6 @@ from harness.account.attempts import DescribesWrites, change_test
 from harness.account.faults import Faults
 from harness.account.lost_writes import known_lost_writes
 from harness.account.primaries import Failover, Primaries
-from harness.account.primary_changes import PrimaryChanges
 from harness.account.promotions import PROMOTION_DETECTION_DELAY_NS
 from harness.account.two_primaries import two_primaries
 from harness.checkers.durability.write_risk import RiskWindow, WriteTimes, failover_risks
@@ -380,11 +379,11 @@ def _failover_risks(recorded: Recorded, workload: KeyedWorkload) -> list[_Failov
             key=len,
         )
 
-    risks, followed = [], PrimaryChanges.of(recorded).followed
+    risks = []
     for f, windows in found:
         calls = at_least(f, windows)
         record = FailoverRecord(
-            shard=f.shard, old=f.old, new=f.new, at_s=followed[f].time / 1e9, at_risk=len(calls)
+            shard=f.shard, old=f.old, new=f.new, at_s=f.time / 1e9, at_risk=len(calls)
         )
         risks.append(_FailoverRisk(record, calls))
     return risks

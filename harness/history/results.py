@@ -273,7 +273,7 @@ class FailoverRecord(msgspec.Struct, kw_only=True):
     Attributes:
         old: The previous primary.
         new: The new primary.
-        at_s: The time of the failover, in seconds after the clients started.
+        at_s: When the clients followed, in seconds after they started.
         at_risk: The number of writes that the failover could have lost and whose keys were read
             later, so that a loss would have been detected. They were acknowledged shortly before
             the failover while the new primary lagged, or by the old primary afterwards.

@@ -146,7 +146,7 @@ def _verdict_changes(series: _Series) -> list[str]:
 def _check_changes(series: _Series) -> list[str]:
     old, new = series.old, series.new
     before, now = ({check for run in runs for check in _failed_checks(run)} for runs in (old, new))
-    changed = [f"{check} now fails" for check in sorted(now - before)]
+    changed = [_added_failure(series, check) for check in sorted(now - before)]
     for check in sorted(now & before):
         if series.p_value(fails := _fails(check, _failed_checks)) < SIGNIFICANCE:
             changed.append(f"{check} failed in {series.describe(fails)}")
@@ -174,7 +174,15 @@ def _pass_rule_changes(series: _Series) -> list[str]:
             if code != PASSED and series.change(_has_code(code)) > 0
         ]
     before, now = ({c for run in runs for c in _failed_by_rule(run)} for runs in (old, new))
-    return changed + [f"{check} now fails" for check in sorted(now - before)]
+    return changed + [_added_failure(series, check) for check in sorted(now - before)]
+
+
+def _added_failure(series: _Series, check: str) -> str:
+    """Describe a failure that counts only in the later runs, although it may have existed."""
+    if not any(run.is_violated(check) for run in series.old):
+        return f"{check} now fails"
+    before, now = series.counts(_fails(check, _failed_by_rule))
+    return f"{check} still fails" + (" and is now required" if now and not before else "")
 
 
 def _never_tested(runs: Runs) -> set[str]:

@@ -13,10 +13,16 @@ import msgspec
 
 from harness.account.faults import Faults
 from harness.account.intervals import long_gaps
-from harness.account.outages import MIN_OUTAGE_NS
 from harness.account.primaries import Primaries
 from harness.account.primary_changes import PrimaryChanges
 from harness.account.service import POLL_DELAY_NS
+from harness.checkers.health.longest_outage import (
+    DETAILS,
+    LONGEST_OUTAGE,
+    SECONDS,
+    describe_outage,
+    format_outage,
+)
 from harness.history.event_types.observations import LongComputation
 from harness.history.events import LagSeen
 from harness.history.evidence import conforming
@@ -34,6 +40,10 @@ LOSS_GAP_FRACTION: Final = 0.03
 MAX_REPLY_GAP_NS: Final = 500_000_000
 # An outage in the evidence of a check, in ns.
 _Interval = TypedDict("_Interval", {"from": int, "to": int, "shard": NotRequired[str | None]})
+
+
+class _Start(TypedDict):
+    at_s: float
 
 
 class Period(msgspec.Struct, kw_only=True):
@@ -138,17 +148,19 @@ def _lost_writes_lane(recorded: Recorded, lost: Iterable[int]) -> Lane:
 
 
 def _outage_lanes(results: Results) -> Iterator[Lane]:
-    """Yield time-axis rows with the periods in which all operations, or only writes, failed."""
+    """Yield time-axis rows with the run's outage, and the periods in which writes failed."""
     for claim in results.claims.values():
-        if (windows := conforming(claim.evidence, "windows", list[_Interval])) is not None:
-            sentence = "no operation on the primary succeeded"
-            periods = [
-                _period_from_nanos(each["from"], each["to"], "outage", sentence, "unavailable")
-                for each in windows
-            ]
-            nothing = f"none of {MIN_OUTAGE_NS / 1e9:g} s or longer"
-            yield Lane(name="unavailable", periods=periods, nothing=nothing)
-        if outages := conforming(claim.evidence, "write_outages", list[_Interval]):
+        evidence = claim.evidence
+        if (seconds := conforming(evidence, SECONDS, float)) is not None:
+            lane = Lane(name=LONGEST_OUTAGE.lower(), periods=[], nothing="none")
+            if not (sentence := describe_outage(evidence)):
+                yield lane
+            elif start := conforming(evidence, DETAILS, _Start):
+                since, until = round(start["at_s"] * 1e9), round((start["at_s"] + seconds) * 1e9)
+                label = format_outage(evidence)
+                lane.periods.append(_period_from_nanos(since, until, "outage", sentence, label))
+                yield lane
+        if outages := conforming(evidence, "write_outages", list[_Interval]):
             yield Lane(name="writes blocked", periods=list(map(_write_outage, outages)))
 
 

@@ -67,8 +67,10 @@ def test_another_primary_or_another_time_explains_nothing():
     assert explain(5, period(0, 5, PRIORITY, primary="n2"), period(6, 9, PRIORITY)) is None
 
 
-@pytest.mark.parametrize(("at_s", "is_explained"), [(1, False), (5.2, True), (9, False)])
-def test_only_failures_during_the_outage_explain_it(at_s, is_explained):
+@pytest.mark.parametrize(
+    ("at_s", "is_explained"), [(1, False), (4, False), (5.2, True), (7, False), (9, False)]
+)
+def test_only_failures_during_half_of_the_outage_explain_it(at_s, is_explained):
     evidence = outage_evidence(
         KeptWriteGap("s2", 5 * 10**9, 8 * 10**9, False, False), lists_losses=True
     )

@@ -211,14 +211,25 @@ def test_lists_tables_and_comparisons_agree_on_the_state_of_a_check(seed: int) -
         fails = found.exit_codes().get("linearizable") == FAILED
         assert (run.is_violated("linearizable") and run.checks["linearizable"].is_required) == fails
         runs.append((state, fails or "linearizable" in run.failed, *row.samples))
-    for _, failed_before, old in runs:
+    for old_state, failed_before, old in runs:
         for _ in range(10):
             states, failures, new = zip(*rng.sample(runs, rng.choice([1, 2])), strict=True)
             changed, _ = differences([old], new)
             holds = "held" in states and {"violated", "undecided"}.isdisjoint(states)
             assert ("linearizable now passes" in changed) == (failed_before and holds)
-            if not failed_before:
-                assert ("linearizable now fails" in changed) == any(failures)
+            is_new = any(failures) and old_state != "violated"
+            assert ("linearizable now fails" in changed) == is_new
+
+
+def test_a_new_requirement_is_not_a_new_failure(capsys: pytest.CaptureFixture[str]) -> None:
+    found = results()
+    found.claims["loss"] = Verdict(valid=False, judged=False, why="")
+    store("before", found)
+    store("after", found.with_gate(["loss"]))
+    assert compare() == 1
+    out = capsys.readouterr().out
+    assert "loss still fails and is now required" in out
+    assert "now fails" not in out
 
 
 @pytest.mark.parametrize(("effective", "change"), [(1, "now passes"), (0, "is no longer tested")])

@@ -85,7 +85,7 @@ def assert_json_agrees(results, figures):
         (each.shard, each.old, each.new) for each in figures["promotions"]
     ]
     times = [each["at_s"] for each in tested.get("failovers", ())]
-    assert times == [each.time for each in figures["promotions"]]
+    assert times == [each.followed for each in figures["promotions"]]
     shares = checks["availability"]["evidence"]
     assert nearest(f"{shares['without_kept_write_s']:.3f}", figures["outage_s"])
     assert shares["without_kept_write_is_open"] == figures["outage"].is_open
@@ -162,6 +162,8 @@ def test_the_outputs_of_a_run_agree_with_its_audit(target, fault, workload, seed
 def test_the_outputs_of_an_application_agree_with_its_audit(sample, tmp_path, capsys):
     (folder,) = unpack_archive(APPLICATIONS, tmp_path).glob(f"{sample}/*/2*")
     run_command(["check", str(folder)])
+    headline = json.loads((folder / "results.json").read_text())["headline"]
+    assert capsys.readouterr().out.partition("\n")[0].endswith(f"  {headline}")
     run_command(["report", str(folder)])
     capsys.readouterr()
     checked, outputs = pipeline.judge(Run(folder)), Outputs()

@@ -9,7 +9,9 @@ import pytest
 from selenium.webdriver import ActionChains
 from selenium.webdriver.common.by import By
 
+from harness.account.kept_writes import KeptWriteGap
 from harness.checkers.health.availability import Availability
+from harness.checkers.health.longest_outage import outage_evidence
 from harness.checkers.verdict import Verdict
 from harness.history import NEMESIS, History, Op
 from harness.history.events import NodeRole, Primaries, RolesSeen, operations
@@ -103,7 +105,7 @@ def test_lanes_show_losses_outages_faults_and_roles() -> None:
     time_axis = axis(Recorded(history), ["n1", "n2", "n3"], make_results(history, [402, 2]))
     assert periods_by_lane(time_axis) == {
         "lost writes": [(2.001, 2.011, "2 acknowledged writes were lost")],
-        "unavailable": [(3.0, 4.001, "no operation on the primary succeeded")],
+        "longest outage": [(2.991, 4.001, "the longest outage lasted at least 1.0 s")],
         "writes blocked": [(3.0, 4.001, "writes failed or waited")],
         "partition": [(2.0, 4.0, "n1 was partitioned from n2")],
         "n1": [(0.0, 4.0, "n1 is the primary")],
@@ -112,6 +114,17 @@ def test_lanes_show_losses_outages_faults_and_roles() -> None:
     }
     assert time_axis.lost == [402, 2]
     assert time_axis.end == 6_000_000
+
+
+def test_an_outage_that_consists_of_lost_writes_is_shown() -> None:
+    history = make_write_history(200)  # no write fails
+    results = make_results(history, [])
+    gap = KeptWriteGap("", SECOND // 2, 2 * SECOND, False, False, lost=150)
+    evidence = results.claims["availability"].evidence | outage_evidence(gap, lists_losses=True)
+    results.claims["availability"] = Verdict(valid=True, why="", evidence=evidence)
+    lanes = periods_by_lane(axis(Recorded(history), [], results))
+    assert lanes["longest outage"] == [(0.5, 2.0, "the longest outage lasted 1.5 s")]
+    assert lanes.keys() == {"longest outage", "n1"}
 
 
 def lane_for_roles(*reports: tuple[str | None, str]) -> list[tuple[str, float, float]]:

@@ -74,7 +74,7 @@ class FailsOver:
         ]
         if more := len(excused[MAX_DESCRIBED:]):
             clauses.append(
-                f"{format_count(more, 'shorter outage is', 'shorter outages are')} excused"
+                f"{format_count(more, 'shorter interval is', 'shorter intervals are')} excused"
             )
         rows = [
             {
@@ -97,7 +97,7 @@ class FailsOver:
             why="; ".join(filter(None, [advice, verdict.why, *clauses])),
             occasions=len(failovers),
             evidence={**verdict.evidence, "outages": rows},
-            exemptions=exempt(Excuse.NO_FAILOVER_REQUIRED, "unchecked", len(excused), "outage"),
+            exemptions=exempt(Excuse.NO_FAILOVER_REQUIRED, "unchecked", len(excused), "interval"),
         )
 
 
@@ -157,11 +157,11 @@ def _summary(
 ) -> str:
     """Begin the message of a check that passes. The excused outages follow."""
     if not failovers:
-        return "" if outages else "no outage of a primary was seen"
+        return "" if outages else "no primary was seen to be down or cut off"
     why = "the database replaced a primary automatically"
     if replaced := [outage for outage, excuse in outages if not excuse]:
         longest = max(replaced, key=lambda each: each.until - each.since)
-        among = f"in the longest of {len(replaced)} such outages, " if replaced[1:] else ""
+        among = f"in the longest of {len(replaced)} such intervals, " if replaced[1:] else ""
         why += f": {among}{_describe(longest)}"
     return why
 

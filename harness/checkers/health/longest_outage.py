@@ -146,10 +146,13 @@ def _explanations(evidence: Mapping[str, Any]) -> Iterator[str]:
     """Yield what was observed while writes failed, if those failures are part of the outage."""
     if not (failures := evidence.get(FIELD)):
         return
-    since_s = evidence[DETAILS]["at_s"]
-    if not -failures["seconds"] < failures["at_s"] - since_s < evidence[SECONDS]:
+    start_s = failures["at_s"] - evidence[DETAILS]["at_s"]
+    end_s = start_s + failures["seconds"]
+    if end_s <= 0 or start_s >= evidence[SECONDS]:
         return
-    if error := failures["error"]:
+    # An error would mislead if most of the outage consists of lost writes.
+    failing_s = min(end_s, evidence[SECONDS]) - max(start_s, 0)
+    if (error := failures["error"]) and failing_s >= evidence[SECONDS] / 2:
         # The first sentence of a server's message names the error, and the rest is advice.
         yield f'most common error: "{error.partition(". ")[0]}"'
     if failures.get(BLOCKED):

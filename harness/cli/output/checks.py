@@ -146,10 +146,10 @@ def print_single_result(row: Row) -> None:
 
 
 def _reason(row: Row) -> str:
-    """Return why a history has its verdict, or else its headline under a gate or a baseline."""
+    """Return the headline of a run, a gate or a baseline, or else why a file has its verdict."""
     conclusion = row.conclusion
     has_own_rule = row.results.gate or (row.known and conclusion.code != PASSED)
-    return conclusion.headline if has_own_rule else row.why
+    return conclusion.headline if has_own_rule or _has_multiple_checks(row) else row.why
 
 
 def worst_row(rows: Sequence[Row]) -> Row:

@@ -151,6 +151,18 @@ def test_an_outage_is_reported_even_if_a_stored_run_recorded_no_wait(cause):
     state = "cut off" if cause == "partition" else "down"
     assert f"n1 was {state} from 3.0 s to 15.0 s and was not replaced" in verdict.why
     assert outage["excused"] in verdict.why
+    assert [each.amount for each in verdict.exemptions] == ["1 interval"]
+
+
+def test_the_time_in_which_a_primary_was_down_is_not_called_an_outage():
+    kills = [
+        event
+        for since_s in range(10, 50, 10)
+        for event in fault("kill", since_s, since_s + 1, "n1")
+    ]
+    assert check(1, kills).why.endswith("; 2 shorter intervals are excused")
+    recorded = timeline((99, Primaries(changes=[(0, "s1", "n1")])))
+    assert FailsOver().check(recorded).why.endswith("; no primary was seen to be down or cut off")
 
 
 def test_an_excused_outage_quotes_the_servers_even_after_another_failover():

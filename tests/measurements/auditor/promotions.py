@@ -9,12 +9,13 @@ from .history import NS, History, Operation
 
 @dataclass(frozen=True)
 class Promotion:
-    """`new` replaced `old` as the primary of `shard` by `time`."""
+    """`new` replaced `old` as the primary of `shard` by `time`, and clients `followed` it."""
 
     shard: str
     old: str
     new: str
     time: float
+    followed: float
 
 
 def routes(history: History) -> list[tuple[float, str, str | None]]:
@@ -47,7 +48,7 @@ def promotions(history: History) -> list[Promotion]:
     for shard, own in terms(history).items():
         for (since, old), (followed, new) in pairwise(own):
             times = [time for time, node in shown if node == new and since < time]
-            found.append(Promotion(shard, old, new, min([followed, *times])))
+            found.append(Promotion(shard, old, new, min([followed, *times]), followed))
     return sorted(found, key=lambda each: each.time)
 
 

@@ -76,7 +76,8 @@ def _term(audit: Figures, since: str, node: str) -> bool:
 
 def _failover_row(audit: Figures, new: str, old: str, time: str, at_risk: str) -> bool:
     is_counted = len(audit["promotions"]) > 1 or exact(at_risk, audit["at_risk"])
-    return is_counted and _promotion(audit, time, new, old)
+    own = (p for p in audit["promotions"] if (p.new, p.old) == (new, old))
+    return is_counted and any(nearest(time, promotion.followed) for promotion in own)
 
 
 def _sent_at(audit: Figures, time: str) -> bool:

@@ -203,7 +203,7 @@ def test_a_connection_that_hangs_while_others_get_replies_is_reported() -> None:
         op.index = i
     verdict = application().claims()["interrupted"].check(Recorded(History(ops)))
     assert (
-        verdict.why.partition("; ")[2]
+        verdict.why
         == "1 connection hung while others received replies (connection 1 waited 9.000 s)"
     )
 
