@@ -108,7 +108,11 @@ def run_program(spec, *, first_write_s, exits):
         return TrafficCounts(commands=1, writes=int(time.monotonic() - began >= first_write_s))
 
     run = SimpleNamespace(
-        spec=spec, faults=(), now=time.monotonic_ns, tell=print, parts=SimpleNamespace(plan=Plan())
+        spec=spec,
+        faults=(),
+        now=time.monotonic_ns,
+        tell=print,
+        parts=SimpleNamespace(plan=Plan(), has_generated_plan=False),
     )
     env, service = SimpleNamespace(heard=heard), SimpleNamespace(run=program, output_tail=list)
     asyncio.run(phase._ApplicationRun(run, env, service).run())
