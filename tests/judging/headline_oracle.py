@@ -8,6 +8,7 @@ headline that matches no rule counts as false, so each new wording needs an entr
 import re
 from itertools import pairwise, product
 
+from harness.account.primaries import POLL_SKEW_NS
 from harness.history.events import Primaries
 from harness.wording.names import key_name
 
@@ -100,6 +101,16 @@ class ViolationHistory:
         steps = [(p.value[0], step) for p in self.shown for step in _transaction_steps(p)]
         return set(names) <= self.keys | {f"{group}/{step[1]}" for group, step in steps}
 
+    def promoted_by(self, switch, node):
+        """Return by when a node was the primary. It may reply as one before clients switch."""
+        replies = [
+            p.done.time
+            for p in self.recorded.pairs
+            if p.done and p.done.type == "ok" and p.done.node == node
+            if p.invoke.node is None and p.done.role != "replica"
+        ]
+        return min([switch, *(time for time in replies if switch - POLL_SKEW_NS <= time)])
+
     def cause_is_in_interval(self, cause):
         """Return whether the fault or promotion named as the cause coincides with the violation."""
         start = min(p.invoke.time for p in self.shown)
@@ -109,7 +120,9 @@ class ViolationHistory:
         # shows that the promotion happened in time.
         replied = {p.done.node for p in self.shown if p.done}
         promoted = [
-            node for at, _, node in changes if start <= at and (at <= end or node in replied)
+            node
+            for at, _, node in changes
+            if start <= at and (self.promoted_by(at, node) <= end or node in replied)
         ]
         if cause["count"]:
             kills = [
@@ -143,7 +156,11 @@ class ViolationHistory:
         changes = [c for event in self.recorded.events.of(Primaries) for c in event.what.changes]
         return any(
             (before[2], after[2]) == (old, new)
-            and any(after[0] <= p.invoke.time for p in self.shown if p.outcome.node == old)
+            and any(
+                self.promoted_by(after[0], new) <= p.invoke.time
+                for p in self.shown
+                if p.outcome.node == old
+            )
             and (
                 fault is None
                 or any(

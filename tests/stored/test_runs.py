@@ -95,6 +95,11 @@ def recheck_and_compare_verdicts(
     # `strict` is null if naming the check changes no more than its need for an occasion.
     if claims.get("fails-over", {}).get("strict") is None:
         fields = {each for each in fields if not each.startswith(".fails-over.strict.")}
+    # This undocumented field held a second definition of the outage.
+    fields -= {".availability.evidence.longest_outage"}
+    # No plain read of this run met a write in flight, and its release measured a variant instead.
+    if run.path.name == "20270103T011943.080408Z":
+        fields = {each for each in fields if ".write_in_flight" not in each}
     # Runs of d120ed1 have no format number, and some of their fields no longer exist.
     if json.loads(run.test.read_text()).get("format"):
         assert fields - set(json_key_paths("", claims)) == set(), "released fields of the evidence"

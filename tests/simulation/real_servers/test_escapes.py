@@ -113,7 +113,8 @@ def test_a_kill_from_outside_is_not_a_crash(folder: Path) -> None:
     assert "n1 was killed from outside the simulation" in error
 
 
-def test_a_run_with_an_escape_has_no_verdict(program: Path, folder: Path) -> None:
+def test_a_run_with_an_escape_has_no_verdict(program: Path, nothing_left: Path) -> None:
+    folder = nothing_left  # the socket to the warm process, which may start here, stays open
     options = ("--target", "redis", "--env", "simulated", "--binary", str(program))
     code, out, err = run_in_subprocess(folder, "run", *options)
     assert code == CRASH, out + err
