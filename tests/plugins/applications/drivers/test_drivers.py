@@ -34,7 +34,7 @@ from tests.support.live_redis import redis_server
 from tests.support.runs.sentinel import one_failover as one_failover
 
 CARELESS_DRIVER = shlex.join(
-    [sys.executable, str(Path(__file__).parents[1] / "drivers" / "careless.py")]
+    [sys.executable, str(Path(__file__).parents[3] / "drivers" / "careless.py")]
 )
 # A fake ioredis package that echoes its URL and each command. It has only the methods that the
 # driver program calls.
