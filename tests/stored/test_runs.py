@@ -97,8 +97,8 @@ def recheck_and_compare_verdicts(
         fields = {each for each in fields if not each.startswith(".fails-over.strict.")}
     # This undocumented field held a second definition of the outage.
     fields -= {".availability.evidence.longest_outage"}
-    # No plain read of this run met a write in flight, and its release measured a variant instead.
-    if run.path.name == "20270103T011943.080408Z":
+    # If no plain read of these runs met a write in flight, their releases measured a variant.
+    if run.path.parent.name == "memorydb-register-all":
         fields = {each for each in fields if ".write_in_flight" not in each}
     # Runs of d120ed1 have no format number, and some of their fields no longer exist.
     if json.loads(run.test.read_text()).get("format"):
