@@ -31,7 +31,7 @@ from harness.wording.runs import wording_of
 
 MIN_LONGER_RUN_S = 30.0
 REQUIRED_MARGIN = 1.2  # a suggested run aims this far above --require-ok
-FUTILE_ATTEMPTS = 4  # if this many faults of a kind had no effect, further ones will have none
+FUTILE_ATTEMPTS = 4  # after this many faults of a kind without an effect, suggest no longer run
 OUTAGE_LOGS = "To read the server logs from the outage, select it on the report's timeline."
 
 
@@ -266,8 +266,8 @@ def _coverage_advice(
         yield from _always_failed_advice(record, failed)
     elif coverage is not None and (kind := _futile_fault(record, coverage)) is not None:
         yield Advice(
-            text=f"No {kind} fault had an effect, however often it was tried, so more time will "
-            "not help. Change its parameters, or choose another fault."
+            text=f"No {kind} fault had an effect in at least {FUTILE_ATTEMPTS} attempts. Change "
+            "its parameters, or choose another fault."
         )
     else:
         yield from _longer_run_advice(record, results)

@@ -126,7 +126,7 @@ def test_default_overtime_is_bounded_and_no_longer_run_is_suggested(tmp_path):
     assert checked.results.valid == UNKNOWN
     assert len(checked.record.overtime_faults) == DEFAULT_ATTEMPTS
     step = next_step(checked.record, checked.results)
-    assert "more time will not help" in step.text
+    assert "had an effect in at least 4 attempts" in step.text
     assert not step.command
 
 
